@@ -9,6 +9,7 @@ Examples:
   bench/chart --svg docs/benchmark.svg
   bench/chart --svg /tmp/chart.svg --json > results.json
 """
+
 import json
 import os
 import sys
@@ -20,8 +21,12 @@ from harness.results import table
 
 # The name of each target in `ouzel bench`, with its label in the chart.
 LABELS = {"ouzel": "ouzel, with fsync", "kafka-fsync": "Kafka, with fsync", "kafka": "Kafka, no fsync"}
-TITLES = {"small-requests": "Single-record requests", "large-batches": "Large batches", "latency": "Median latency, one request at a time",
-          "reads": "Reads of older records"}
+TITLES = {
+    "small-requests": "Single-record requests",
+    "large-batches": "Large batches",
+    "latency": "Median latency, one request at a time",
+    "reads": "Reads of older records",
+}
 UNITS = {"requests_per_s": "requests/s", "mb_per_s": "MB/s", "p50_us": "ms"}
 
 PANEL_WIDTH, PANEL_HEIGHT, MARGIN = 410, 146, 20
@@ -41,7 +46,9 @@ text { font: 13px -apple-system, "Segoe UI", Helvetica, Arial, sans-serif; fill:
 def main():
     parser = measuring.parser("bench/chart", __doc__)
     parser.add_argument("--svg", type=os.path.abspath, required=True, metavar="FILE", help="where to write the chart")
-    parser.add_argument("--attempts", type=int, default=5, metavar="N", help="the most runs of a workload (default: 5; with --quick, 1)")
+    parser.add_argument(
+        "--attempts", type=int, default=5, metavar="N", help="the most runs of a workload (default: 5; with --quick, 1)"
+    )
     asked, flags = parser.parse_known_args()
     if any(flag.partition("=")[0] == "--report" for flag in flags):
         parser.error("--report would only cover the last workload that was repeated; use --json to keep every sample")
@@ -73,8 +80,9 @@ def measure(asked, flags):
         targets = {"ouzel": sides["ouzel"], "kafka": sides["Kafka"], "kafka-fsync": sides["Kafka"]}
 
         def run(*workloads):
-            return machine.suite(targets, *workloads, "--config", "kafka-fsync:flush.messages=1",
-                                 "--rounds", asked.rounds, *flags)
+            return machine.suite(
+                targets, *workloads, "--config", "kafka-fsync:flush.messages=1", "--rounds", asked.rounds, *flags
+            )
 
         report = run()
         if not asked.quick:
@@ -96,8 +104,11 @@ def repeat_invalid(report, run, attempts):
 
 def flaws(workload):
     """Returns the reasons why the results of a workload are invalid."""
-    return [f"{workload['workload']} on {summary['target']} is invalid: {flaw['message']}"
-            for summary in workload["summaries"] for flaw in summary["invalid"]]
+    return [
+        f"{workload['workload']} on {summary['target']} is invalid: {flaw['message']}"
+        for summary in workload["summaries"]
+        for flaw in summary["invalid"]
+    ]
 
 
 def results(workload):
@@ -105,7 +116,11 @@ def results(workload):
     by_name = {summary["target"]: summary for summary in workload["summaries"]}
     for name in LABELS:
         summary = by_name[name]
-        yield name, summary, number(workload, summary["figure"]["median"]) + (" (invalid)" if summary["invalid"] else "")
+        yield (
+            name,
+            summary,
+            number(workload, summary["figure"]["median"]) + (" (invalid)" if summary["invalid"] else ""),
+        )
 
 
 def number(workload, figure):
@@ -115,8 +130,10 @@ def number(workload, figure):
 
 def caption(report):
     hardware, rounds = report["hardware"], report["workloads"][0]["load"]["rounds"]
-    return (f"ouzel {report['version']} and Apache Kafka {install.KAFKA}, each on one core. Median of {rounds} interleaved rounds.",
-            f"{hardware['cpu_model']}, {hardware['memory_bytes'] / 2**30:.0f} GiB, Linux {hardware['kernel']}, {hardware['file_system']}.")
+    return (
+        f"ouzel {report['version']} and Apache Kafka {install.KAFKA}, each on one core. Median of {rounds} interleaved rounds.",
+        f"{hardware['cpu_model']}, {hardware['memory_bytes'] / 2**30:.0f} GiB, Linux {hardware['kernel']}, {hardware['file_system']}.",
+    )
 
 
 def markdown(report):
@@ -124,11 +141,21 @@ def markdown(report):
     rows = [["Workload", *LABELS.values(), *(f"Speedup over {LABELS[name]}" for name in others)]]
     reasons = []
     for workload in report["workloads"]:
-        cells = [f"{text} ({number(workload, summary['figure']['min'])} to {number(workload, summary['figure']['max'])})"
-                 for _, summary, text in results(workload)]
+        cells = [
+            f"{text} ({number(workload, summary['figure']['min'])} to {number(workload, summary['figure']['max'])})"
+            for _, summary, text in results(workload)
+        ]
         reasons += [f"- {flaw}" for flaw in flaws(workload)]
-        speedups = {ratio["against"]: f"{ratio['speedup']:.2f}" if ratio["valid"] else "invalid" for ratio in workload["ratios"]}
-        rows.append([f"{TITLES[workload['workload']]}, {UNITS[workload['metric']]}", *cells, *(speedups[name] for name in others)])
+        speedups = {
+            ratio["against"]: f"{ratio['speedup']:.2f}" if ratio["valid"] else "invalid" for ratio in workload["ratios"]
+        }
+        rows.append(
+            [
+                f"{TITLES[workload['workload']]}, {UNITS[workload['metric']]}",
+                *cells,
+                *(speedups[name] for name in others),
+            ]
+        )
     return "\n".join([table(rows), "", *caption(report), *([""] if reasons else []), *reasons])
 
 
@@ -136,12 +163,18 @@ def svg(report):
     workloads = report["workloads"]
     width, bottom = 2 * PANEL_WIDTH + 2 * MARGIN, MARGIN + PANEL_HEIGHT * ((len(workloads) + 1) // 2)
     height = bottom + 42
-    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" role="img">',
-             "<title>ouzel and Apache Kafka in the standard suite of ouzel bench</title>", f"<style>{STYLE}</style>",
-             f'<rect class="page" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="6"/>']
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" role="img">',
+        "<title>ouzel and Apache Kafka in the standard suite of ouzel bench</title>",
+        f"<style>{STYLE}</style>",
+        f'<rect class="page" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="6"/>',
+    ]
     for index, workload in enumerate(workloads):
         parts += panel(workload, MARGIN + PANEL_WIDTH * (index % 2), MARGIN + PANEL_HEIGHT * (index // 2))
-    parts += [f'<text class="note" x="{MARGIN}" y="{bottom + 8 + 17 * index}">{escape(line)}</text>' for index, line in enumerate(caption(report))]
+    parts += [
+        f'<text class="note" x="{MARGIN}" y="{bottom + 8 + 17 * index}">{escape(line)}</text>'
+        for index, line in enumerate(caption(report))
+    ]
     return "\n".join([*parts, "</svg>\n"])
 
 

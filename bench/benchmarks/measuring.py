@@ -38,21 +38,41 @@ ERRORS = (Missing, install.Unavailable, wire.Refused, OSError, RuntimeError)
 def parser(name, text):
     """Returns a parser with the options that the benchmarks share."""
     made = command.parser(name, text, keep=False, profile=False, skips=False)
-    made.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N", default=3, help="rounds of which medians are taken (default: 3)")
-    made.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
+    made.add_argument(
+        "--rounds",
+        type=int,
+        choices=range(1, 100),
+        metavar="N",
+        default=3,
+        help="rounds of which medians are taken (default: 3)",
+    )
+    made.add_argument(
+        "--quick",
+        action="store_true",
+        help="short windows, a small journal, less data: to see that it runs, not to judge by",
+    )
     made.add_argument("--json", action="store_true", help="one object of JSON with every sample instead of the table")
-    made.add_argument("--dir", type=os.path.abspath, default="/var/tmp", help="where data are kept while it runs; on a real disk (default: /var/tmp)")
-    made.add_argument("--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of the release build")
+    made.add_argument(
+        "--dir",
+        type=os.path.abspath,
+        default="/var/tmp",
+        help="where data are kept while it runs; on a real disk (default: /var/tmp)",
+    )
+    made.add_argument(
+        "--ouzel", type=os.path.abspath, metavar="BIN", help="measure this binary instead of the release build"
+    )
     return made
 
 
 def names_of(known):
     """Returns the type of an argument that has some of the known names, with commas between them."""
+
     def parse(text):
         names = list(dict.fromkeys(text.split(",")))
         if unknown := [name for name in names if name not in known]:
             raise argparse.ArgumentTypeError(f"{unknown[0]!r} is none of {', '.join(known)}")
         return names
+
     return parse
 
 
@@ -88,16 +108,27 @@ def pinned(core):
 
 def behind_others(core):
     """Returns a function for Popen that keeps the child on one core, where it runs only while the core is idle."""
+
     def prepare():
         os.sched_setaffinity(0, {core})
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
     return prepare
 
 
 def run(program, core=None, **kwargs):
     """Runs a command that must succeed, and returns its stdout."""
-    done = subprocess.run([str(word) for word in program], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                          preexec_fn=None if core is None else pinned(core), cwd=command.ROOT, check=False, timeout=RUN_S_MAX, **kwargs)
+    done = subprocess.run(
+        [str(word) for word in program],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=None if core is None else pinned(core),
+        cwd=command.ROOT,
+        check=False,
+        timeout=RUN_S_MAX,
+        **kwargs,
+    )
     if done.returncode != 0:
         last = (done.stderr.strip().splitlines() or ["no message"])[-1]
         raise Missing(f"{os.path.basename(str(program[0]))} {program[1] if len(program) > 1 else ''} failed: {last}")
@@ -163,9 +194,14 @@ class Machine:
 
     def settle(self, *servers):
         """Writes the page cache back, and waits until the servers are idle and the disk gets no more free space."""
+
         def look():
-            return (sum(server.cpu_s() for server in servers), sum(sum(server.device_bytes()) for server in servers),
-                    self.free_bytes())
+            return (
+                sum(server.cpu_s() for server in servers),
+                sum(sum(server.device_bytes()) for server in servers),
+                self.free_bytes(),
+            )
+
         for _ in range(int(SETTLE_S_MAX / QUIET_S)):
             run(["sync", "--file-system", self.directory])
             before = look()
@@ -181,12 +217,24 @@ class Machine:
 
     def suite(self, servers, *words):
         """Runs `ouzel bench` against servers that take turns, and returns its JSON report. `servers` maps names to them."""
-        targets = [word for name, server in servers.items()
-                   for word in ("--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}")]
-        quick = ["--seconds", 0.5, "--warmup", 0.2, "--warmup-max", 0, "--stored-bytes", "32MiB"] if self.is_quick else []
+        targets = [
+            word
+            for name, server in servers.items()
+            for word in ("--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}")
+        ]
+        quick = (
+            ["--seconds", 0.5, "--warmup", 0.2, "--warmup-max", 0, "--stored-bytes", "32MiB"] if self.is_quick else []
+        )
         command = [str(word) for word in (self.binary, "bench", *words, *targets, *quick, "--json")]
         # The progress goes to our stderr, because warming up a JVM can take minutes.
-        done = subprocess.run(command, stdout=subprocess.PIPE, text=True, preexec_fn=pinned(GENERATOR_CORE), check=False, timeout=RUN_S_MAX)
+        done = subprocess.run(
+            command,
+            stdout=subprocess.PIPE,
+            text=True,
+            preexec_fn=pinned(GENERATOR_CORE),
+            check=False,
+            timeout=RUN_S_MAX,
+        )
         if done.returncode != 0:
             raise Missing(f"ouzel bench exited with {done.returncode}")
         return json.loads(done.stdout)
@@ -194,12 +242,22 @@ class Machine:
     def fio(self, *words, seconds, **environment):
         """Runs a fio job on the broker's core. Jobs share a file whose blocks are written."""
         path = os.path.join(self.directory, "fio")
-        job = ["fio", "--name=f", f"--filename={path}", "--direct=1", "--ioengine=io_uring", f"--size={256 if self.is_quick else 1024}M"]
+        job = [
+            "fio",
+            "--name=f",
+            f"--filename={path}",
+            "--direct=1",
+            "--ioengine=io_uring",
+            f"--size={256 if self.is_quick else 1024}M",
+        ]
         if not os.path.exists(path):
             run([*job, "--bs=1M", "--rw=write", "--end_fsync=1"])
-        text = run([*job, "--time_based", f"--runtime={int(1000 * seconds)}ms", "--output-format=json", *words],
-                   core=BROKER_CORE, env={**os.environ, **environment})
-        return json.loads(text[text.index("{"):])["jobs"][0]
+        text = run(
+            [*job, "--time_based", f"--runtime={int(1000 * seconds)}ms", "--output-format=json", *words],
+            core=BROKER_CORE,
+            env={**os.environ, **environment},
+        )
+        return json.loads(text[text.index("{") :])["jobs"][0]
 
 
 class Serve(brokers.Ouzel):
@@ -229,15 +287,29 @@ class Serve(brokers.Ouzel):
 
     def warm_up(self, machine):
         """Fills the journal three times (rule M2), with little data for each partition in a commit."""
-        self.bench("produce", "--topic", "warm-up", "--partitions", 32, "--in-flight", 128, "--records", 3 * machine.journal_mib * 1024)
+        self.bench(
+            "produce",
+            "--topic",
+            "warm-up",
+            "--partitions",
+            32,
+            "--in-flight",
+            128,
+            "--records",
+            3 * machine.journal_mib * 1024,
+        )
         machine.settle(self)
 
     def bench_beside(self, kind, *words):
         """Starts `ouzel bench` in the background. It uses only the idle time of the generator's core, so that it does
         not delay the load that is measured at the same time. The caller must end it."""
         command = [self.binary, "bench", kind, *words, "--bootstrap", self.native, "--json"]
-        return subprocess.Popen([str(word) for word in command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
-                                preexec_fn=behind_others(GENERATOR_CORE))
+        return subprocess.Popen(
+            [str(word) for word in command],
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            preexec_fn=behind_others(GENERATOR_CORE),
+        )
 
     def idle_cpu(self, seconds):
         """Returns the share of a core that the broker uses while it gets no requests."""

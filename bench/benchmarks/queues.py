@@ -4,6 +4,7 @@ Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka 
 the JVM has compiled its code. Further flags go to `ouzel bench`, like --report FILE or --locks 4000. Exits with 1 if a
 job is lost or repeated.
 """
+
 import subprocess
 import sys
 
@@ -28,13 +29,16 @@ def main():
 
             command += [*targets, "--rounds", str(asked.rounds)]
             command += ["--seconds", "1"] * asked.quick + ["--json"] * asked.json
-            return subprocess.run(command, preexec_fn=measuring.pinned(measuring.GENERATOR_CORE), check=False).returncode
+            return subprocess.run(
+                command, preexec_fn=measuring.pinned(measuring.GENERATOR_CORE), check=False
+            ).returncode
     except measuring.ERRORS as error:
         raise SystemExit(f"bench/queues: {error}") from error
 
 
 def warm_up(name, server, command):
     """Runs turns until the broker is warm. On one core, a JVM needs minutes for that."""
+
     def compiler_s():
         return sum(measuring.thread_times(f"/proc/{server.process.pid}/task", ("C1 Compiler", "C2 Compiler")).values())
 

@@ -1,5 +1,6 @@
 """A single node of ouzel and one of Apache Kafka, side by side on one core. Each can create and delete a topic, and
 forget the records that it has in memory."""
+
 import contextlib
 import glob
 import os
@@ -59,7 +60,11 @@ class Server:
     def create(self, topic, partitions):
         with wire.Client(self.bootstrap) as client:
             client.create_topics([topic], partitions)
-            if until(False, lambda: any(client.fetch(topic, partition, 0)[0] for partition in range(partitions)), every_s=0.02):
+            if until(
+                False,
+                lambda: any(client.fetch(topic, partition, 0)[0] for partition in range(partitions)),
+                every_s=0.02,
+            ):
                 raise wire.Refused(f"topic {topic} has no leader")
 
     def delete(self, topic):

@@ -7,6 +7,7 @@ restore, drain: the time with ten times the tiered bytes, and the same bytes on 
 
 Except for `read`, the bucket is a directory below --bucket-dir.
 """
+
 import contextlib
 import functools
 import json
@@ -30,14 +31,24 @@ REQUEST_S = 0.05
 RECORDS_PER_S = 10_000
 TIERED_WITHIN_S = 600
 # The first two shorten only the wait for a filled bucket.
-SETTINGS = {"remote.storage.upload.interval.ms": 1000, "log.retention.check.interval.ms": 1000, "journal.bytes.max": "64MiB"}
+SETTINGS = {
+    "remote.storage.upload.interval.ms": 1000,
+    "log.retention.check.interval.ms": 1000,
+    "journal.bytes.max": "64MiB",
+}
 TIERED = ["--config", "remote.storage.enable=true", "--config", "local.retention.ms=1000"]
 
 
 def main():
     parser = measuring.parser("bench/tiers", __doc__)
-    parser.add_argument("--only", type=measuring.names_of(AIMS), default=list(AIMS), metavar="AIMS", help=f"some of {','.join(AIMS)}")
-    parser.add_argument("--bucket-dir", default="/dev/shm", help="a directory with 1 GB that is not on the broker's disk (default: /dev/shm)")
+    parser.add_argument(
+        "--only", type=measuring.names_of(AIMS), default=list(AIMS), metavar="AIMS", help=f"some of {','.join(AIMS)}"
+    )
+    parser.add_argument(
+        "--bucket-dir",
+        default="/dev/shm",
+        help="a directory with 1 GB that is not on the broker's disk (default: /dev/shm)",
+    )
     asked = parser.parse_args()
 
     results = []
@@ -65,7 +76,7 @@ def in_turns(sample, sides, new_trial, rounds):
     """Returns the samples of each side of a ratio."""
     samples = {side: [] for side in sides}
     for number in range(rounds):
-        for side in sides[::-1 if number % 2 else 1]:
+        for side in sides[:: -1 if number % 2 else 1]:
             with new_trial() as trial:
                 samples[side].append(sample(trial, side))
     return list(samples.values())
@@ -81,7 +92,11 @@ def judge(unit, aim, samples, references=None):
     verdict = "met" if median <= aim * reference else "missed"
     if measuring.spread(references) > measuring.REFERENCE_SPREAD_MAX:
         verdict = "void: the reference varies"
-    return {"result": f"{median:.2f} / {reference:.2f} {unit} = {median / reference:.2f}", "aim": f"at most {aim}", "verdict": verdict}
+    return {
+        "result": f"{median:.2f} / {reference:.2f} {unit} = {median / reference:.2f}",
+        "aim": f"at most {aim}",
+        "verdict": verdict,
+    }
 
 
 class Trial(contextlib.ExitStack):
@@ -91,7 +106,9 @@ class Trial(contextlib.ExitStack):
         super().__init__()
         self.machine = machine
         self.directory = self.enter_context(machine.new_directory(3))
-        self.url = "file://" + os.path.abspath(self.enter_context(tempfile.TemporaryDirectory(prefix="ouzel-bucket-", dir=bucket_dir)))
+        self.url = "file://" + os.path.abspath(
+            self.enter_context(tempfile.TemporaryDirectory(prefix="ouzel-bucket-", dir=bucket_dir))
+        )
         self.settings = {**SETTINGS, "remote.storage.url": self.url}
         self.unit_records = (2 if machine.is_quick else 32) * 1024
 
@@ -100,6 +117,7 @@ class Trial(contextlib.ExitStack):
 
     def fill(self, node, units, partitions=1):
         """Writes the topic `old`, and waits until only the bucket has its records."""
+
         def local_bytes():
             return sum(row["bytes"] for row in json.loads(node.run("topic", "describe", "old", "--json"))["partitions"])
 
@@ -126,7 +144,9 @@ def produce_p99_ms(trial, has_bucket, wants_reader=False):
     if has_reader:
         reader = trial.enter_context(node.bench_beside("consume", "--topic", "old", "--seconds", measuring.RUN_S_MAX))
         trial.callback(reader.kill)
-    report = node.bench("produce", "--topic", "live", "--rate", RECORDS_PER_S, "--warmup", 3, "--seconds", trial.machine.seconds)
+    report = node.bench(
+        "produce", "--topic", "live", "--rate", RECORDS_PER_S, "--warmup", 3, "--seconds", trial.machine.seconds
+    )
     if has_reader and reader.poll() is not None:
         raise Missing("the remote reader has ended early")
     partitions = json.loads(node.run("topic", "describe", "live", "--json"))["partitions"]
@@ -163,7 +183,17 @@ def restore_s(trial, units):
     trial.machine.settle()
 
     begun = time.monotonic()
-    measuring.run([node.binary, "backup", "restore", "--from", trial.url, "--data-dir", os.path.join(trial.directory, "restored", "data")])
+    measuring.run(
+        [
+            node.binary,
+            "backup",
+            "restore",
+            "--from",
+            trial.url,
+            "--data-dir",
+            os.path.join(trial.directory, "restored", "data"),
+        ]
+    )
     trial.serve(trial.settings, "restored").run("consume", "old", "--from", "earliest", "--count", 1, "--format", "%o")
     return time.monotonic() - begun
 
@@ -182,7 +212,11 @@ def drain_s(trial, units):
 # The unit of each aim, its limit, and its measurement. The second side of a ratio is the reference.
 AIMS = {
     "latency": ("ms", LATENCY_RATIO_MAX, functools.partial(in_turns, produce_p99_ms, (True, False))),
-    "latency-with-reader": ("ms", LATENCY_RATIO_MAX, functools.partial(in_turns, functools.partial(produce_p99_ms, wants_reader=True), (True, False))),
+    "latency-with-reader": (
+        "ms",
+        LATENCY_RATIO_MAX,
+        functools.partial(in_turns, functools.partial(produce_p99_ms, wants_reader=True), (True, False)),
+    ),
     "read": ("MB/s", READ_MB_PER_S_MIN, read_rates),
     "restore": ("s", TIME_RATIO_MAX, functools.partial(in_turns, restore_s, (10, 1))),
     "drain": ("s", TIME_RATIO_MAX, functools.partial(in_turns, drain_s, (10, 1))),

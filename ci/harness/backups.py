@@ -1,4 +1,5 @@
 """Backups of a broker or a cluster, and the nodes that are restored from them."""
+
 import contextlib
 import json
 import os
@@ -53,8 +54,14 @@ class Backups:
 
     def execute(self, words, status, environment):
         words = list(map(str, words))
-        done = subprocess.run([self.testbed.binary, *words], env=os.environ | environment, stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, timeout=brokers.COMMAND_WITHIN_S)
+        done = subprocess.run(
+            [self.testbed.binary, *words],
+            env=os.environ | environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=brokers.COMMAND_WITHIN_S,
+        )
         if done.returncode != status:
             raise RuntimeError(f"ouzel {' '.join(words)} ended with {done.returncode}: {done.stdout}{done.stderr}")
         return done

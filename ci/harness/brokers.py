@@ -1,6 +1,7 @@
 """The broker under test: ouzel, Apache Kafka as the reference, or a broker that runs already. It is started, killed and
 started again.
 """
+
 import base64
 import os
 import re
@@ -57,14 +58,21 @@ class Broker(Child):
     def spawn(self):
         command = (["taskset", "-c", str(self.cpus)] if self.cpus is not None else []) + self.command()
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(list(map(str, command)), stdout=subprocess.PIPE if self.says_ready else log, stderr=log,
-                                            stdin=subprocess.PIPE, cwd=self.directory)
+            self.process = subprocess.Popen(
+                list(map(str, command)),
+                stdout=subprocess.PIPE if self.says_ready else log,
+                stderr=log,
+                stdin=subprocess.PIPE,
+                cwd=self.directory,
+            )
 
     def wait_until_ready(self):
         started = time.monotonic()
         while not self.is_ready():
             if self.process.poll() is not None:
-                raise RuntimeError(f"the broker ended with {self.process.returncode} before it was ready; its log: {self.log}")
+                raise RuntimeError(
+                    f"the broker ended with {self.process.returncode} before it was ready; its log: {self.log}"
+                )
             if time.monotonic() - started > READY_WITHIN_S:
                 self.kill()
                 raise RuntimeError(f"the broker is not ready after {READY_WITHIN_S} s; its log: {self.log}")
@@ -105,8 +113,22 @@ class Ouzel(Broker):
 
     def command(self):
         settings = [word for name, value in self.settings.items() for word in ("--set", f"{name}={value}")]
-        return [self.binary, "serve", "--data-dir", self.data, "--kafka", self.bootstrap, "--native", self.native, "--admin", self.admin,
-                *(["--shards", self.shards] if self.shards else []), *settings, *self.extra, "--stop-with-stdin"]
+        return [
+            self.binary,
+            "serve",
+            "--data-dir",
+            self.data,
+            "--kafka",
+            self.bootstrap,
+            "--native",
+            self.native,
+            "--admin",
+            self.admin,
+            *(["--shards", self.shards] if self.shards else []),
+            *settings,
+            *self.extra,
+            "--stop-with-stdin",
+        ]
 
     def is_ready(self):
         can_read, _, _ = select.select([self.process.stdout], [], [], 1)
@@ -118,8 +140,13 @@ class Ouzel(Broker):
 
     def run(self, *words, lines=None):
         """Runs an ouzel command against this broker. Returns its output."""
-        done = subprocess.run([self.binary, *map(str, words), "--bootstrap", self.native], input=lines, capture_output=True, text=True,
-                              timeout=COMMAND_WITHIN_S)
+        done = subprocess.run(
+            [self.binary, *map(str, words), "--bootstrap", self.native],
+            input=lines,
+            capture_output=True,
+            text=True,
+            timeout=COMMAND_WITHIN_S,
+        )
         if done.returncode:
             raise RuntimeError(f"ouzel {' '.join(map(str, words))} ended with {done.returncode}: {done.stderr.strip()}")
         return done.stdout
@@ -134,8 +161,10 @@ class Ouzel(Broker):
     def get(self, path, within_s=30):
         """Requests a path from the admin port. Returns the status and the body of the response."""
         login = logins.current()
-        request = urllib.request.Request(f"{'https' if login else 'http'}://{self.admin}{path}",
-                                         headers={"Authorization": login.basic()} if login else {})
+        request = urllib.request.Request(
+            f"{'https' if login else 'http'}://{self.admin}{path}",
+            headers={"Authorization": login.basic()} if login else {},
+        )
         try:
             with urllib.request.urlopen(request, timeout=within_s, context=login and login.tls_context()) as response:
                 return response.status, response.read().decode()
@@ -184,14 +213,36 @@ share.coordinator.state.topic.replication.factor=1
 share.coordinator.state.topic.min.isr=1
 """)
             config.writelines(f"{name}={value}\n" for name, value in (settings or {}).items())
-        subprocess.run([*self.java("128M"), "kafka.tools.StorageTool", "format", "-t", cluster_id or kafka_uuid(), "-c", self.config], check=True,
-                       stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        subprocess.run(
+            [
+                *self.java("128M"),
+                "kafka.tools.StorageTool",
+                "format",
+                "-t",
+                cluster_id or kafka_uuid(),
+                "-c",
+                self.config,
+            ],
+            check=True,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
 
     def java(self, heap):
         # The flags of Kafka's own start script.
-        return ["java", f"-Xmx{heap}", f"-Xms{heap}", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
-                "-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true",
-                "-cp", os.path.join(self.jars, "*")]
+        return [
+            "java",
+            f"-Xmx{heap}",
+            f"-Xms{heap}",
+            "-server",
+            "-XX:+UseG1GC",
+            "-XX:MaxGCPauseMillis=20",
+            "-XX:InitiatingHeapOccupancyPercent=35",
+            "-XX:+ExplicitGCInvokesConcurrent",
+            "-Djava.awt.headless=true",
+            "-cp",
+            os.path.join(self.jars, "*"),
+        ]
 
     def command(self):
         return [*self.java(self.heap), "kafka.Kafka", self.config]

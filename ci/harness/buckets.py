@@ -1,4 +1,5 @@
 """A store with the API of S3, and a proxy that gives it faults."""
+
 import collections
 import contextlib
 import http.client
@@ -36,17 +37,37 @@ class SeaweedFs(Program):
         directory.mkdir(parents=True, exist_ok=True)
         self.credentials = directory / "credentials"
         self.credentials.write_text(f"[default]\naws_access_key_id = {KEY_ID}\naws_secret_access_key = {SECRET}\n")
-        users = [{"name": "ouzel", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}], "actions": ["Read", "Write", "List"]},
-                 {"name": "anonymous", "actions": ["Admin"]}]
+        users = [
+            {
+                "name": "ouzel",
+                "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}],
+                "actions": ["Read", "Write", "List"],
+            },
+            {"name": "anonymous", "actions": ["Admin"]},
+        ]
         (directory / "users.json").write_text(json.dumps({"identities": users}))
 
-        ports = {f"{part}.port{kind}": free_ports() for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")}
+        ports = {
+            f"{part}.port{kind}": free_ports() for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")
+        }
         self.ports, self.endpoint = ports.values(), f"http://127.0.0.1:{ports['s3.port']}"
-        flags = {**ports, "s3": "true", "s3.port.iceberg": 0, "s3.config": directory / "users.json", "dir": directory,
-                 "ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.peers": "none", "master.telemetry": "false",
-                 "volume.max": 64, "volume.minFreeSpace": 0}
+        flags = {
+            **ports,
+            "s3": "true",
+            "s3.port.iceberg": 0,
+            "s3.config": directory / "users.json",
+            "dir": directory,
+            "ip": "127.0.0.1",
+            "ip.bind": "127.0.0.1",
+            "master.peers": "none",
+            "master.telemetry": "false",
+            "volume.max": 64,
+            "volume.minFreeSpace": 0,
+        }
         weed = os.path.join(install.Installed().conda(*SEAWEEDFS), "weed")
-        super().__init__([weed, "server", *(f"-{name}={value}" for name, value in flags.items())], directory / "weed.log")
+        super().__init__(
+            [weed, "server", *(f"-{name}={value}" for name, value in flags.items())], directory / "weed.log"
+        )
 
     def __enter__(self):
         self.start()
@@ -77,8 +98,11 @@ class SeaweedFs(Program):
 
     def settings(self, endpoint=None):
         """Returns the settings of a node, which may reach the store through a proxy."""
-        return {"remote.storage.url": self.url, "remote.storage.endpoint": endpoint or self.endpoint,
-                "remote.storage.credentials.file": self.credentials}
+        return {
+            "remote.storage.url": self.url,
+            "remote.storage.endpoint": endpoint or self.endpoint,
+            "remote.storage.credentials.file": self.credentials,
+        }
 
     def flags(self):
         """Returns the flags of a command that has `--from`."""
@@ -88,7 +112,11 @@ class SeaweedFs(Program):
         keys, query = [], {"list-type": 2, "prefix": PREFIX}
         while True:
             page = ElementTree.fromstring(self.request("GET", "?" + urllib.parse.urlencode(query)))
-            keys += [key.text.removeprefix(PREFIX) for key in page.findall("{*}Contents/{*}Key") if not key.text.endswith("/")]
+            keys += [
+                key.text.removeprefix(PREFIX)
+                for key in page.findall("{*}Contents/{*}Key")
+                if not key.text.endswith("/")
+            ]
             if page.findtext("{*}IsTruncated") != "true":
                 return keys
             query["continuation-token"] = page.findtext("{*}NextContinuationToken")
@@ -103,7 +131,9 @@ class SeaweedFs(Program):
         self.request("DELETE", f"/{PREFIX}{key}")
 
     def request(self, method, path, data=None):
-        request = urllib.request.Request(f"{self.endpoint}/{BUCKET}{path}", data, {"Content-Type": "application/octet-stream"}, method=method)
+        request = urllib.request.Request(
+            f"{self.endpoint}/{BUCKET}{path}", data, {"Content-Type": "application/octet-stream"}, method=method
+        )
         with urllib.request.urlopen(request, timeout=30) as response:
             return response.read()
 

@@ -1,6 +1,7 @@
 """The cache of clients, tools and compiled dependencies, below XDG_CACHE_HOME. All clones of a user share it. It may be
 deleted between two runs.
 """
+
 import contextlib
 import fcntl
 import hashlib

@@ -1,4 +1,5 @@
 """The command line of a suite, and the binaries that it tests."""
+
 import argparse
 import functools
 import importlib.util
@@ -20,10 +21,16 @@ class AllowSkips(argparse.Action):
 
 def parser(name, text, keep=True, profile=True, skips=True):
     """Returns a parser with the options that most suites have."""
-    made = argparse.ArgumentParser(prog=name, description=text, allow_abbrev=False, formatter_class=argparse.RawDescriptionHelpFormatter)
+    made = argparse.ArgumentParser(
+        prog=name, description=text, allow_abbrev=False, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     if profile:
-        made.add_argument("--profile", choices=["release", "dev"], default="release",
-                          help="the build to test (default: release); OUZEL_BIN names a binary instead")
+        made.add_argument(
+            "--profile",
+            choices=["release", "dev"],
+            default="release",
+            help="the build to test (default: release); OUZEL_BIN names a binary instead",
+        )
     if keep:
         made.add_argument("--keep", action="store_true", help="keep the data and logs of a run that passed as well")
     if skips:
@@ -41,7 +48,12 @@ def interrupt_on_signals():
 
 def refuse_memory(directory):
     """Ends the suite if this directory for measurements is in memory."""
-    if subprocess.run(["stat", "-f", "-c", "%T", directory], stdout=subprocess.PIPE, text=True, check=True).stdout.strip() == "tmpfs":
+    if (
+        subprocess.run(
+            ["stat", "-f", "-c", "%T", directory], stdout=subprocess.PIPE, text=True, check=True
+        ).stdout.strip()
+        == "tmpfs"
+    ):
         raise SystemExit(f"{directory} is in memory, where figures mean nothing; use --dir")
 
 
@@ -65,13 +77,25 @@ def prepare_python():
 def prepare_clients():
     """Installs the programs that Kafka's clients need. A client whose program stays missing fails."""
     prepare_python()
-    prepared("install_programs", "kcat:kcat", "java:default-jdk-headless", "mvn:maven", "node:nodejs", "npm:npm", "openssl:openssl")
+    prepared(
+        "install_programs",
+        "kcat:kcat",
+        "java:default-jdk-headless",
+        "mvn:maven",
+        "node:nodejs",
+        "npm:npm",
+        "openssl:openssl",
+    )
 
 
 def build(name, profile, *words, **environment):
     """Runs `cargo build`, and ends the suite if that fails."""
-    done = subprocess.run(["cargo", "build", "--quiet", "--locked", "--profile", profile, *words], stdout=sys.stderr,
-                          env={**os.environ, **environment}, cwd=ROOT)
+    done = subprocess.run(
+        ["cargo", "build", "--quiet", "--locked", "--profile", profile, *words],
+        stdout=sys.stderr,
+        env={**os.environ, **environment},
+        cwd=ROOT,
+    )
     if done.returncode:
         raise SystemExit(f"{name} does not build")
 

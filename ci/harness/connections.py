@@ -1,4 +1,5 @@
 """Connections of both protocols that send single requests, with TLS and each step of a login."""
+
 import base64
 import contextlib
 import hashlib
@@ -17,8 +18,19 @@ HELLO_BODY = b"OUZL" + struct.pack("<HHQH", 1, 1, 0, 6) + b"suites"
 AUTHENTICATION_FAILED = 58
 # The numbers of Kafka's protocol.
 RESOURCES = {"Topic": 2, "Group": 3, "Cluster": 4, "TransactionalId": 5}
-OPERATIONS = {"All": 2, "Read": 3, "Write": 4, "Create": 5, "Delete": 6, "Alter": 7, "Describe": 8, "ClusterAction": 9, "DescribeConfigs": 10,
-              "AlterConfigs": 11, "IdempotentWrite": 12}
+OPERATIONS = {
+    "All": 2,
+    "Read": 3,
+    "Write": 4,
+    "Create": 5,
+    "Delete": 6,
+    "Alter": 7,
+    "Describe": 8,
+    "ClusterAction": 9,
+    "DescribeConfigs": 10,
+    "AlterConfigs": 11,
+    "IdempotentWrite": 12,
+}
 LITERAL, PREFIXED, DENY, ALLOW = 3, 4, 2, 3
 
 
@@ -69,7 +81,10 @@ class Kafka(wire.Client):
     def versions(self):
         """Returns name -> versions of each API that the broker offers."""
         names = schemas.api_names()
-        return {names[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1) for api in self.request("ApiVersions", 0)["ApiKeys"]}
+        return {
+            names[api["ApiKey"]]: range(api["MinVersion"], api["MaxVersion"] + 1)
+            for api in self.request("ApiVersions", 0)["ApiKeys"]
+        }
 
     def is_closed(self, within_s=5):
         """Returns whether the broker closes the connection in time, and sends nothing before."""
@@ -115,7 +130,10 @@ class Kafka(wire.Client):
         challenge = self.step(header + first)
         self.challenge = fields = dict(field.split("=", 1) for field in challenge.split(","))
         salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(fields["s"]), int(fields["i"]))
-        key, final = hmac.digest(salted, b"Client Key", "sha256"), f"c={base64.b64encode(header.encode()).decode()},r={fields['r']}"
+        key, final = (
+            hmac.digest(salted, b"Client Key", "sha256"),
+            f"c={base64.b64encode(header.encode()).decode()},r={fields['r']}",
+        )
         signature = hmac.digest(hashlib.sha256(key).digest(), f"{first},{challenge},{final}".encode(), "sha256")
         self.proof = f"{final},p={base64.b64encode(bytes(a ^ b for a, b in zip(key, signature))).decode()}"
         self.step(last or self.proof)
@@ -130,9 +148,20 @@ class Kafka(wire.Client):
     def set_passwords(self, passwords):
         """Creates users, or changes their passwords for SCRAM-SHA-256."""
         salt = os.urandom(16)
-        self.expect("AlterUserScramCredentials", 0, Upsertions=[
-            {"Name": user, "Mechanism": 1, "Iterations": 4096, "Salt": salt, "SaltedPassword": hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 4096)}
-            for user, password in passwords.items()])
+        self.expect(
+            "AlterUserScramCredentials",
+            0,
+            Upsertions=[
+                {
+                    "Name": user,
+                    "Mechanism": 1,
+                    "Iterations": 4096,
+                    "Salt": salt,
+                    "SaltedPassword": hashlib.pbkdf2_hmac("sha256", password.encode(), salt, 4096),
+                }
+                for user, password in passwords.items()
+            ],
+        )
 
     def add_users(self, *users):
         self.set_passwords({user: password_of(user) for user in users})
@@ -142,8 +171,21 @@ class Kafka(wire.Client):
 
     def revoke(self, user):
         """Deletes all ACLs of a user."""
-        self.expect("DeleteAcls", 3, Filters=[{"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1,
-                                               "PrincipalFilter": f"User:{user}", "HostFilter": None, "Operation": 1, "PermissionType": 1}])
+        self.expect(
+            "DeleteAcls",
+            3,
+            Filters=[
+                {
+                    "ResourceTypeFilter": 1,
+                    "ResourceNameFilter": None,
+                    "PatternTypeFilter": 1,
+                    "PrincipalFilter": f"User:{user}",
+                    "HostFilter": None,
+                    "Operation": 1,
+                    "PermissionType": 1,
+                }
+            ],
+        )
 
     def create_topic(self, name, partitions=1):
         """Returns the id of the new topic."""
@@ -207,14 +249,18 @@ def native_text(text):
 
 def connect(node, kind=Kafka, **rest):
     """Returns a connection with TLS that is ready for a login."""
-    connection = kind(node.native if kind is Native else node.bootstrap, rest.pop("tls", None) or node.deployment.tls(), **rest)
+    connection = kind(
+        node.native if kind is Native else node.bootstrap, rest.pop("tls", None) or node.deployment.tls(), **rest
+    )
     if kind is Native and (error := connection.hello()):
         raise Refused(error, "")
     return connection
 
 
 def log_in(node, user=ADMIN, kind=Kafka, **rest):
-    return connect(node, kind, **rest).scram(user, node.deployment.admin_password if user == ADMIN else password_of(user))
+    return connect(node, kind, **rest).scram(
+        user, node.deployment.admin_password if user == ADMIN else password_of(user)
+    )
 
 
 def refusal(login):
@@ -231,14 +277,34 @@ def refusal(login):
 
 
 def acl(user, operation, kind, name="kafka-cluster", pattern=LITERAL, permission=ALLOW, host="*"):
-    return {"ResourceType": RESOURCES[kind], "ResourceName": name, "ResourcePatternType": pattern, "Principal": f"User:{user}", "Host": host,
-            "Operation": OPERATIONS[operation], "PermissionType": permission}
+    return {
+        "ResourceType": RESOURCES[kind],
+        "ResourceName": name,
+        "ResourcePatternType": pattern,
+        "Principal": f"User:{user}",
+        "Host": host,
+        "Operation": OPERATIONS[operation],
+        "PermissionType": permission,
+    }
 
 
 def produce_fields(topic, batch, acks=-1, topic_id=schemas.NO_ID):
-    return {"Acks": acks, "TimeoutMs": 30_000, "TopicData": [{"Name": topic, "TopicId": topic_id, "PartitionData": [{"Records": batch}]}]}
+    return {
+        "Acks": acks,
+        "TimeoutMs": 30_000,
+        "TopicData": [{"Name": topic, "TopicId": topic_id, "PartitionData": [{"Records": batch}]}],
+    }
 
 
 def fetch_fields(topic, offset=0, topic_id=schemas.NO_ID, bytes_max=1 << 20, **fields):
-    return {"MinBytes": 1, "Topics": [{"Topic": topic, "TopicId": topic_id, "Partitions": [{"FetchOffset": offset, "PartitionMaxBytes": bytes_max}]}],
-            **fields}
+    return {
+        "MinBytes": 1,
+        "Topics": [
+            {
+                "Topic": topic,
+                "TopicId": topic_id,
+                "Partitions": [{"FetchOffset": offset, "PartitionMaxBytes": bytes_max}],
+            }
+        ],
+        **fields,
+    }

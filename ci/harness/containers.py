@@ -2,6 +2,7 @@
 
 Podman runs in namespaces of its own, so it touches neither the ports, the firewall nor the containers of the host.
 """
+
 import glob
 import json
 import os
@@ -13,9 +14,26 @@ from harness.program import Program, execute
 from harness.results import until
 from harness.verdict import excuse
 
-PROGRAMS = ("podman:podman", "crun:crun", "catatonit:catatonit", "iptables:iptables", "ip:iproute2", "kcat:kcat", "curl:curl",
-            "/usr/lib/podman/netavark:netavark", "/usr/lib/podman/aardvark-dns:aardvark-dns")
-TOOLS = ("containers", ("podman-compose==1.6.0", "check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "cyclonedx-python-lib==11.12.0"))
+PROGRAMS = (
+    "podman:podman",
+    "crun:crun",
+    "catatonit:catatonit",
+    "iptables:iptables",
+    "ip:iproute2",
+    "kcat:kcat",
+    "curl:curl",
+    "/usr/lib/podman/netavark:netavark",
+    "/usr/lib/podman/aardvark-dns:aardvark-dns",
+)
+TOOLS = (
+    "containers",
+    (
+        "podman-compose==1.6.0",
+        "check-jsonschema==0.39.0",
+        "kubernetes-validate==1.37.0",
+        "cyclonedx-python-lib==11.12.0",
+    ),
+)
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "--mount-proc"]
 # $0 is the directory for Podman's files. crun refuses a mix of both versions of cgroups, even if it uses none.
 BOOT = """ip link set lo up
@@ -76,10 +94,24 @@ class Client:
     def go_on(self):
         """Produces more records, and checks that all are there."""
         new = [f"record-{len(self.records) + number:04}" for number in range(RECORDS)]
-        self.execute("produce", "orders", "--key-separator", ":", "--compression", "zstd", "--bootstrap", self.bootstrap,
-                  stdin=None, input="".join(f"{number}:{record}\n" for number, record in enumerate(new)))
+        self.execute(
+            "produce",
+            "orders",
+            "--key-separator",
+            ":",
+            "--compression",
+            "zstd",
+            "--bootstrap",
+            self.bootstrap,
+            stdin=None,
+            input="".join(f"{number}:{record}\n" for number, record in enumerate(new)),
+        )
         self.records += new
-        self.compare(self.execute("consume", "orders", "--from", "earliest", "--count", len(self.records), "--bootstrap", self.bootstrap))
+        self.compare(
+            self.execute(
+                "consume", "orders", "--from", "earliest", "--count", len(self.records), "--bootstrap", self.bootstrap
+            )
+        )
 
     def export(self, kind, *words):
         """Returns the settings of the user admin for this kind of client."""
@@ -109,8 +141,23 @@ class Host(Program):
 
     def words(self, *words):
         first = install.contents(f"/proc/{self.process.pid}/task/{self.process.pid}/children").split()[0]
-        return ["nsenter", "--target", first, "--net", "--mount", "--pid", "--cgroup", "env", "-i", f"--chdir={command.ROOT}", "HOME=/run",
-                "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "CONTAINERS_CONF=/var/lib/containers.conf", "STORAGE_DRIVER=vfs", *words]
+        return [
+            "nsenter",
+            "--target",
+            first,
+            "--net",
+            "--mount",
+            "--pid",
+            "--cgroup",
+            "env",
+            "-i",
+            f"--chdir={command.ROOT}",
+            "HOME=/run",
+            "PATH=/usr/sbin:/usr/bin:/sbin:/bin",
+            "CONTAINERS_CONF=/var/lib/containers.conf",
+            "STORAGE_DRIVER=vfs",
+            *words,
+        ]
 
     def execute(self, *words, **options):
         return execute(*self.words("timeout", 120, *words), **options)
@@ -120,8 +167,22 @@ class Host(Program):
 
     def get(self, address, path, password=None):
         """Waits until an admin port responds with success. Returns the body."""
-        target = ["--insecure", "--user", f"admin:{password}", f"https://{address}{path}"] if password else [address + path]
-        return self.execute("curl", "--silent", "--fail", "--max-time", 5, "--retry", 60, "--retry-delay", 1, "--retry-all-errors", *target)
+        target = (
+            ["--insecure", "--user", f"admin:{password}", f"https://{address}{path}"] if password else [address + path]
+        )
+        return self.execute(
+            "curl",
+            "--silent",
+            "--fail",
+            "--max-time",
+            5,
+            "--retry",
+            60,
+            "--retry-delay",
+            1,
+            "--retry-all-errors",
+            *target,
+        )
 
     def settle(self, admins, client=None):
         """Waits until the nodes of these admin ports are in sync with each other. Secure nodes need a client with their token."""
@@ -130,7 +191,9 @@ class Host(Program):
         password = client and client.export("java")["password"]
         for admin in admins:
             sets = lambda: json.loads(self.get(admin, "/api/v1/cluster", password))["replica_sets"]
-            assert len(admins) == 1 or until(True, lambda: {len(one["in_sync"]) for one in sets()} == {len(admins)}), sets()
+            assert len(admins) == 1 or until(True, lambda: {len(one["in_sync"]) for one in sets()} == {len(admins)}), (
+                sets()
+            )
 
     def has_ring(self, container):
         process = self.podman("inspect", "--format={{.State.Pid}}", container).strip()
@@ -141,6 +204,8 @@ class Host(Program):
     def clear(self):
         """Removes all containers and volumes. Their logs go to the log of the host."""
         with open(self.log, "a") as log:
-            log.writelines(self.podman("logs", "--names", container) for container in self.podman("ps", "--all", "--quiet").split())
+            log.writelines(
+                self.podman("logs", "--names", container) for container in self.podman("ps", "--all", "--quiet").split()
+            )
         self.podman("rm", "--all", "--force", "--time=0")
         self.podman("volume", "rm", "--all")

@@ -3,6 +3,7 @@
 A snapshot is stored whole, and restored only into a directory without a build: crates of two builds do not link with
 each other. cargo checks each restored crate by its fingerprint, as it checks any other.
 """
+
 import contextlib
 import fcntl
 import os

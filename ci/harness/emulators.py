@@ -4,6 +4,7 @@ Azurite is Microsoft's own emulator. There is nothing comparable for the XML API
 `GoogleFront` translates that API to S3. It shows that ouzel sends the requests that we expect, but not that Google
 accepts them.
 """
+
 import base64
 import collections
 import contextlib
@@ -43,12 +44,26 @@ class Azurite(Program):
         self.credentials.write_text(f"AZURE_STORAGE_ACCOUNT_NAME={ACCOUNT}\nAZURE_STORAGE_ACCOUNT_KEY={ACCOUNT_KEY}\n")
 
         program = os.path.join(install.Installed().node(*AZURITE), ".bin", "azurite-blob")
-        flags = ["--blobHost", "127.0.0.1", "--blobPort", str(port), "--inMemoryPersistence", "--disableTelemetry", "--skipApiVersionCheck"]
-        super().__init__(["env", "-C", directory, f"AZURITE_ACCOUNTS={ACCOUNT}:{ACCOUNT_KEY}", program, *flags], Path(directory, "azurite.log"))
+        flags = [
+            "--blobHost",
+            "127.0.0.1",
+            "--blobPort",
+            str(port),
+            "--inMemoryPersistence",
+            "--disableTelemetry",
+            "--skipApiVersionCheck",
+        ]
+        super().__init__(
+            ["env", "-C", directory, f"AZURITE_ACCOUNTS={ACCOUNT}:{ACCOUNT_KEY}", program, *flags],
+            Path(directory, "azurite.log"),
+        )
 
     def start(self):
         super().start()
-        if not until(True, lambda: not self.runs() or self.creates_container(), buckets.READY_WITHIN_S) or not self.runs():
+        if (
+            not until(True, lambda: not self.runs() or self.creates_container(), buckets.READY_WITHIN_S)
+            or not self.runs()
+        ):
             raise RuntimeError(f"Azurite does not start; its log: {self.log}")
 
     def creates_container(self):
@@ -58,13 +73,19 @@ class Azurite(Program):
         return False
 
     def settings(self):
-        return {"remote.storage.url": self.url, "remote.storage.endpoint": self.endpoint, "remote.storage.credentials.file": self.credentials}
+        return {
+            "remote.storage.url": self.url,
+            "remote.storage.endpoint": self.endpoint,
+            "remote.storage.credentials.file": self.credentials,
+        }
 
     def flags(self):
         return ["--endpoint", self.endpoint, "--credentials-file", str(self.credentials)]
 
     def keys(self):
-        page = ElementTree.fromstring(self.request("GET", "", {"restype": "container", "comp": "list", "prefix": PREFIX}))
+        page = ElementTree.fromstring(
+            self.request("GET", "", {"restype": "container", "comp": "list", "prefix": PREFIX})
+        )
         assert not page.findtext("NextMarker"), "the listing has several pages"
         return [name.text.removeprefix(PREFIX) for name in page.findall("Blobs/Blob/Name")]
 
@@ -79,7 +100,9 @@ class Azurite(Program):
 
     def request(self, method, path, query=None, data=None, headers=None):
         url = f"{self.endpoint}/{BUCKET}{path}?{urllib.parse.urlencode(query or {})}&{shared_access_signature()}"
-        request = urllib.request.Request(url, data, {"Content-Type": "application/octet-stream", **(headers or {})}, method=method)
+        request = urllib.request.Request(
+            url, data, {"Content-Type": "application/octet-stream", **(headers or {})}, method=method
+        )
         with urllib.request.urlopen(request, timeout=30) as response:
             return response.read()
 
@@ -87,7 +110,16 @@ class Azurite(Program):
 def shared_access_signature():
     """Returns a query string that grants full access to the blobs of Azurite's account."""
     # The signature covers these fields in this order, including the empty ones.
-    fields = {"sp": "rwdlac", "ss": "b", "srt": "sco", "st": "", "se": "2100-01-01T00:00:00Z", "sip": "", "spr": "", "sv": "2019-12-12"}
+    fields = {
+        "sp": "rwdlac",
+        "ss": "b",
+        "srt": "sco",
+        "st": "",
+        "se": "2100-01-01T00:00:00Z",
+        "sip": "",
+        "spr": "",
+        "sv": "2019-12-12",
+    }
     signed = "".join(f"{value}\n" for value in (ACCOUNT, *fields.values()))
     fields["sig"] = base64.b64encode(hmac.digest(base64.b64decode(ACCOUNT_KEY), signed.encode(), "sha256"))
     return urllib.parse.urlencode({name: value for name, value in fields.items() if value})
@@ -173,7 +205,9 @@ class AmazonFront(Front):
             raise Refusal(400, "BadDigest")
 
         # Removing signed headers invalidates the signature, so the request continues anonymously.
-        return request.target, {name: value for name, value in request.headers.items() if not name.startswith((KMS_HEADER, "authorization"))}
+        return request.target, {
+            name: value for name, value in request.headers.items() if not name.startswith((KMS_HEADER, "authorization"))
+        }
 
 
 class GoogleFront(Front):
@@ -188,8 +222,16 @@ class GoogleFront(Front):
         self.keys, self.put, self.delete = s3.keys, s3.put, s3.delete
         self.key, self.credentials, self.valid_tokens = Path(directory, "key"), Path(directory, "account.json"), set()
         self.key.write_bytes(openssl("genpkey", "-algorithm", "RSA"))
-        self.credentials.write_text(json.dumps({"type": "service_account", "client_email": "ouzel@project.example",
-                                                "private_key_id": "1", "private_key": self.key.read_text()}))
+        self.credentials.write_text(
+            json.dumps(
+                {
+                    "type": "service_account",
+                    "client_email": "ouzel@project.example",
+                    "private_key_id": "1",
+                    "private_key": self.key.read_text(),
+                }
+            )
+        )
 
     settings, flags = Azurite.settings, Azurite.flags
 
@@ -200,7 +242,11 @@ class GoogleFront(Front):
         if checksum and checksum != "crc32c=" + base64.b64encode(wire.crc32c(body).to_bytes(4)).decode():
             raise Refusal(400, "BadDigest")
 
-        headers = {name: value for name, value in request.headers.items() if name in ("range", "content-type", "content-length")}
+        headers = {
+            name: value
+            for name, value in request.headers.items()
+            if name in ("range", "content-type", "content-length")
+        }
         if request.headers.get("x-goog-if-generation-match") == "0":
             headers["if-none-match"] = "*"
         if source := request.headers.get("x-goog-copy-source"):

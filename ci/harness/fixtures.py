@@ -1,4 +1,5 @@
 """The pytest plugin with the fixtures for brokers, clusters and clients. `ci/pytest --fixtures` lists them."""
+
 import contextlib
 import os
 import random

@@ -1,4 +1,5 @@
 """Fills a file system."""
+
 import contextlib
 import errno
 import os

@@ -1,10 +1,14 @@
 """Kafka's own `kafka-consumer-groups`, run as its script runs it, with its output as rows. Also Kafka's reader for the
 records that a coordinator writes.
 """
+
 import re
 
 OFFSETS_TOPIC, OFFSETS_PARTITIONS = "__consumer_offsets", 50
-CONSUMER, FORMATTER = "org.apache.kafka.tools.consumer.ConsoleConsumer", "org.apache.kafka.tools.consumer.OffsetsMessageFormatter"
+CONSUMER, FORMATTER = (
+    "org.apache.kafka.tools.consumer.ConsoleConsumer",
+    "org.apache.kafka.tools.consumer.OffsetsMessageFormatter",
+)
 COMMAND = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 
 
@@ -22,7 +26,7 @@ class GroupCommand:
         """Returns a dictionary for each row of the table, with the headings as keys."""
         lines = [line.split() for line in self.printed(*words).splitlines() if line.strip()]
         heading = next((at for at, line in enumerate(lines) if line[0] in ("GROUP", "TOPIC")), len(lines))
-        return [dict(zip(lines[heading], line)) for line in lines[heading + 1:]]
+        return [dict(zip(lines[heading], line)) for line in lines[heading + 1 :]]
 
     def offsets(self, group, column="CURRENT-OFFSET"):
         """Returns place -> value of a column of --describe."""
@@ -34,14 +38,35 @@ class GroupCommand:
         """
         partition = partition_of(group)
         count = self.tools.do_offset(OFFSETS_TOPIC, partition, "latest")
-        printed = self.tools.tool(CONSUMER, "--bootstrap-server", "BOOTSTRAP", "--topic", OFFSETS_TOPIC, "--partition", partition, "--offset",
-                                  "earliest", "--max-messages", count, "--timeout-ms", 20000, "--formatter", FORMATTER)
-        found = re.findall(r'"group":"([^"]*)","topic":"([^"]*)","partition":(\d+)\}\},"value":\{"version":\d+,"data":\{"offset":(\d+)', printed)
+        printed = self.tools.tool(
+            CONSUMER,
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--topic",
+            OFFSETS_TOPIC,
+            "--partition",
+            partition,
+            "--offset",
+            "earliest",
+            "--max-messages",
+            count,
+            "--timeout-ms",
+            20000,
+            "--formatter",
+            FORMATTER,
+        )
+        found = re.findall(
+            r'"group":"([^"]*)","topic":"([^"]*)","partition":(\d+)\}\},"value":\{"version":\d+,"data":\{"offset":(\d+)',
+            printed,
+        )
         return {f"{topic}/{number}": int(offset) for name, topic, number, offset in found if name == group}
 
     def reset(self, group, *words):
         """Resets offsets. Returns place -> new offset. Without --execute the tool only prints the new offsets."""
-        return {f"{row['TOPIC']}/{row['PARTITION']}": int(row["NEW-OFFSET"]) for row in self.rows("--reset-offsets", "--group", group, *words)}
+        return {
+            f"{row['TOPIC']}/{row['PARTITION']}": int(row["NEW-OFFSET"])
+            for row in self.rows("--reset-offsets", "--group", group, *words)
+        }
 
 
 def partition_of(group):
@@ -50,5 +75,5 @@ def partition_of(group):
     """
     code = 0
     for letter in group:
-        code = (31 * code + ord(letter)) & 0xffffffff
-    return (code & 0x7fffffff) % OFFSETS_PARTITIONS
+        code = (31 * code + ord(letter)) & 0xFFFFFFFF
+    return (code & 0x7FFFFFFF) % OFFSETS_PARTITIONS

@@ -1,4 +1,5 @@
 """A host program that runs members of consumer groups."""
+
 import json
 import os
 import subprocess
@@ -21,8 +22,13 @@ class GroupHost:
         self.log, self.members, self.changed = log, {}, threading.Condition()
         self.has_responded = threading.Event()
         self.errors = open(log + ".err", "ab")
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors,
-                                        env={**os.environ, **(environment or {})})
+        self.process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self.errors,
+            env={**os.environ, **(environment or {})},
+        )
         self.listener = threading.Thread(target=self.listen, daemon=True)
         self.listener.start()
 

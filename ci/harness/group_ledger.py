@@ -3,6 +3,7 @@
 hosts/member.py describes the events. Times are nanoseconds of one clock. For a killed member, `died` is the time of its
 death.
 """
+
 from dataclasses import dataclass, field
 
 from harness.results import some
@@ -42,7 +43,9 @@ class Member:
 
     def generation(self):
         """Returns the last known generation, or None if the client does not show it."""
-        return next((event["generation"] for event in reversed(self.said("owns")) if event.get("generation") is not None), None)
+        return next(
+            (event["generation"] for event in reversed(self.said("owns")) if event.get("generation") is not None), None
+        )
 
     def said(self, kind):
         return [event for event in self.events if event["e"] == kind]
@@ -73,13 +76,21 @@ def processed(members, before=FOREVER):
 
 
 def reads(members):
-    return sorted((event["t"], place, first, last, member.name) for member in members for event in member.said("read")
-                  for place, (first, last) in event["at"].items())
+    return sorted(
+        (event["t"], place, first, last, member.name)
+        for member in members
+        for event in member.said("read")
+        for place, (first, last) in event["at"].items()
+    )
 
 
 def acks(members):
-    return sorted((event["t"], place, offset, member.name) for member in members for event in member.said("acked")
-                  for place, offset in event["at"].items())
+    return sorted(
+        (event["t"], place, offset, member.name)
+        for member in members
+        for event in member.said("acked")
+        for place, offset in event["at"].items()
+    )
 
 
 def committed_before(history, place, before):
@@ -88,8 +99,12 @@ def committed_before(history, place, before):
 
 
 def overtaken_commits(members):
-    return [OvertakenCommit(member.name, event["sent"], place, offset)
-            for member in members for event in member.said("overtaken") for place, offset in event["at"].items()]
+    return [
+        OvertakenCommit(member.name, event["sent"], place, offset)
+        for member in members
+        for event in member.said("overtaken")
+        for place, offset in event["at"].items()
+    ]
 
 
 def checked(members, ends, each_once=False, all_own=True, topics_grow=False):
@@ -114,7 +129,11 @@ def checked(members, ends, each_once=False, all_own=True, topics_grow=False):
 
 def missing(members, ends):
     done = processed(members)
-    return [f"{place}: processed up to {done.get(place, 0)} of {end}" for place, end in sorted(ends.items()) if done.get(place, 0) < end]
+    return [
+        f"{place}: processed up to {done.get(place, 0)} of {end}"
+        for place, end in sorted(ends.items())
+        if done.get(place, 0) < end
+    ]
 
 
 def skipped(members):
@@ -139,8 +158,11 @@ def two_owners(members, overtaken):
     for member in members:
         closing_at = member.closing_at()
         for place, start, end, generation in member.periods():
-            given_up = [commit.sent for commit in overtaken
-                        if commit.name == member.name and commit.place == place and commit.sent > start]
+            given_up = [
+                commit.sent
+                for commit in overtaken
+                if commit.name == member.name and commit.place == place and commit.sent > start
+            ]
             if start < closing_at:
                 by_place.setdefault(place, []).append((start, min(end, closing_at, *given_up), member.name, generation))
     for place, periods in sorted(by_place.items()):
@@ -148,7 +170,9 @@ def two_owners(members, overtaken):
         for (_, end, name, generation), (start, _, other, later) in zip(periods, periods[1:]):
             if start < end:
                 until = "for good" if end == FOREVER else f"{(end - start) / 1e6:.1f} ms longer"
-                faults.append(f"{place}: {other} (generation {later}) owned it while {name} (generation {generation}) did, {until}")
+                faults.append(
+                    f"{place}: {other} (generation {later}) owned it while {name} (generation {generation}) did, {until}"
+                )
     return faults
 
 
@@ -160,7 +184,10 @@ def strangers(members):
             if event["e"] in ("owns", "closing"):
                 owned = set(event["at"]) if event["t"] < closing_at else set()
             elif event["e"] == "read":
-                faults += [f"{member.name} processed {place} {event['at'][place]} and did not own it" for place in set(event["at"]) - owned]
+                faults += [
+                    f"{member.name} processed {place} {event['at'][place]} and did not own it"
+                    for place in set(event["at"]) - owned
+                ]
     return faults
 
 
@@ -170,7 +197,14 @@ def repeats(members):
     history = acks(members)
     for member in members:
         for place, start, end, _ in member.periods():
-            first = next((event["at"][place][0] for event in member.said("read") if start <= event["t"] <= end and place in event["at"]), None)
+            first = next(
+                (
+                    event["at"][place][0]
+                    for event in member.said("read")
+                    if start <= event["t"] <= end and place in event["at"]
+                ),
+                None,
+            )
             committed = committed_before(history, place, start)
             if first is not None and first < committed:
                 faults.append(f"{member.name} began {place} at {first}; {committed} was committed")

@@ -3,6 +3,7 @@
 Installed ones are used again. Missing ones are requested from their registry once, without retries. If a kind cannot be
 installed, it gives its reason, and the checks that need it fail.
 """
+
 import functools
 import glob
 import hashlib
@@ -16,11 +17,20 @@ import sys
 from harness import cache, command
 
 KAFKA = "4.4.0"
-PYPI = ("confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0",
-        # Codecs for the two clients that bring none.
-        "python-snappy==0.7.3", "cramjam==2.14.0", "lz4==4.4.5", "zstandard==0.25.0",
-        # The tests import the clients, so pytest runs in the same environment.
-        "pytest==9.2.0", "pytest-xdist==3.9.0", "pytest-timeout==2.4.0")
+PYPI = (
+    "confluent-kafka==2.16.1",
+    "kafka-python==3.0.12",
+    "aiokafka==0.14.0",
+    # Codecs for the two clients that bring none.
+    "python-snappy==0.7.3",
+    "cramjam==2.14.0",
+    "lz4==4.4.5",
+    "zstandard==0.25.0",
+    # The tests import the clients, so pytest runs in the same environment.
+    "pytest==9.2.0",
+    "pytest-xdist==3.9.0",
+    "pytest-timeout==2.4.0",
+)
 # Kafka's clients, tools and broker.
 MAVEN = (f"org.apache.kafka:kafka_2.13:{KAFKA}", f"org.apache.kafka:kafka-tools:{KAFKA}")
 # kafkajs has gzip only. The other codecs are public packages. These are pure JavaScript or WebAssembly, or bring their
@@ -51,6 +61,7 @@ class Unavailable(Exception):
 
 def once(method):
     """Raises the same refusal again for the next client that needs the same kind, without another request."""
+
     @functools.wraps(method)
     def asked(self, *kind):
         key = (method.__name__, *kind)
@@ -61,6 +72,7 @@ def once(method):
         except Unavailable as why:
             self.refused[key] = why
             raise
+
     return asked
 
 
@@ -72,11 +84,27 @@ class Installed:
     @once
     def python(self, kind="python", packages=PYPI):
         """Returns the interpreter of an environment that has these packages from PyPI."""
+
         def fill(directory):
             command.prepare_python()
             self.run([sys.executable, "-m", "venv", directory])
-            self.run([os.path.join(directory, "bin", "python"), "-m", "pip", "install", "--quiet", "--disable-pip-version-check",
-                      "--retries", "0", "--timeout", str(REACH_S_MAX), "--only-binary", ":all:", *packages])
+            self.run(
+                [
+                    os.path.join(directory, "bin", "python"),
+                    "-m",
+                    "pip",
+                    "install",
+                    "--quiet",
+                    "--disable-pip-version-check",
+                    "--retries",
+                    "0",
+                    "--timeout",
+                    str(REACH_S_MAX),
+                    "--only-binary",
+                    ":all:",
+                    *packages,
+                ]
+            )
 
         return os.path.join(cache.entry(kind, [sys.base_prefix, sys.version, *packages], fill), "bin", "python")
 
@@ -85,8 +113,7 @@ class Installed:
         return os.path.join(os.path.dirname(self.python(name, packages)), name)
 
     def use(self, *kind):
-        """Continues with the interpreter of such an environment: starts this suite again if it runs with another one.
-        """
+        """Continues with the interpreter of such an environment: starts this suite again if it runs with another one."""
         interpreter = self.python(*kind)
         if sys.prefix != os.path.dirname(os.path.dirname(interpreter)):
             os.execv(interpreter, [interpreter, *sys.orig_argv[1:]])
@@ -94,15 +121,29 @@ class Installed:
     @once
     def conda(self, kind, packages):
         """Returns the directory with the programs of these packages from conda-forge."""
+
         def fill(directory):
-            self.run([shutil.which("micromamba") or self.micromamba(), "create", "--yes", "--quiet", "--prefix", os.path.join(directory, "env"),
-                      "--override-channels", "--channel", "conda-forge", *packages])
+            self.run(
+                [
+                    shutil.which("micromamba") or self.micromamba(),
+                    "create",
+                    "--yes",
+                    "--quiet",
+                    "--prefix",
+                    os.path.join(directory, "env"),
+                    "--override-channels",
+                    "--channel",
+                    "conda-forge",
+                    *packages,
+                ]
+            )
 
         return os.path.join(cache.entry(kind, packages, fill), "env", "bin")
 
     @once
     def micromamba(self):
         """Returns the path of the program that installs packages of conda-forge."""
+
         def fill(directory):
             command.prepared("install_programs", "curl:curl", "bzip2:bzip2")
             archive = os.path.join(directory, "package.tar.bz2")
@@ -119,6 +160,7 @@ class Installed:
     @once
     def unpacked(self, kind, pattern):
         """Returns the directory with the programs of Debian's packages. An installation would start their services."""
+
         def fill(directory):
             # With lists of its own, apt-get needs neither root nor a lock.
             lists = os.path.join(directory, "lists")
@@ -136,6 +178,7 @@ class Installed:
     @once
     def jars(self, kind="java", artifacts=MAVEN):
         """Returns the directory with these jars from Maven Central, and with all that they need."""
+
         def fill(directory):
             with open(os.path.join(directory, "pom.xml"), "w") as pom:
                 pom.write(pom_of(artifacts))
@@ -147,13 +190,24 @@ class Installed:
     def maven(self, directory, *words):
         # Maven does not lock its local repository.
         with cache.locked("maven"):
-            self.run([need("mvn"), "-q", "-B", *words, "-Dmaven.wagon.http.retryHandler.count=0", "-Daether.connector.http.retryHandler.count=0",
-                      f"-Daether.connector.connectTimeout={REACH_S_MAX * 1000}"], cwd=directory)
+            self.run(
+                [
+                    need("mvn"),
+                    "-q",
+                    "-B",
+                    *words,
+                    "-Dmaven.wagon.http.retryHandler.count=0",
+                    "-Daether.connector.http.retryHandler.count=0",
+                    f"-Daether.connector.connectTimeout={REACH_S_MAX * 1000}",
+                ],
+                cwd=directory,
+            )
 
     def classes(self, name, source, *kind, services=(), parts=()):
         """Compiles a Java program that uses the jars of this kind. Returns the directory of its classes, which has no
         sibling. `services` are pairs of an interface and its class. `parts` are further source files.
         """
+
         def fill(directory):
             classes = os.path.join(directory, "classes")
             os.makedirs(os.path.join(classes, "META-INF", "services"))
@@ -178,11 +232,24 @@ class Installed:
     @once
     def node(self, kind="node", packages=NPM):
         """Returns the directory that contains these packages from npm."""
+
         def fill(directory):
             with open(os.path.join(directory, "package.json"), "w") as package:
                 package.write('{"private": true}\n')
-            self.run([need("npm"), "install", "--no-audit", "--no-fund", "--save-exact", "--ignore-scripts", "--fetch-retries=0",
-                      f"--fetch-timeout={REACH_S_MAX * 1000}", *packages], cwd=directory)
+            self.run(
+                [
+                    need("npm"),
+                    "install",
+                    "--no-audit",
+                    "--no-fund",
+                    "--save-exact",
+                    "--ignore-scripts",
+                    "--fetch-retries=0",
+                    f"--fetch-timeout={REACH_S_MAX * 1000}",
+                    *packages,
+                ],
+                cwd=directory,
+            )
 
         need("node")
         return os.path.join(cache.entry(kind, packages, fill), "node_modules")
@@ -192,9 +259,21 @@ class Installed:
         """Returns the path of the Go program in `source`, which by default is the directory of the hosts with this
         name. go.mod and go.sum pin its versions.
         """
+
         def fill(directory):
-            self.run([self.go_compiler(), "build", "-mod=readonly", "-buildvcs=false", "-o", os.path.join(directory, "client"), "."], cwd=source,
-                     env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
+            self.run(
+                [
+                    self.go_compiler(),
+                    "build",
+                    "-mod=readonly",
+                    "-buildvcs=false",
+                    "-o",
+                    os.path.join(directory, "client"),
+                    ".",
+                ],
+                cwd=source,
+                env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""},
+            )
 
         source = source or os.path.join(HOSTS, name)
         pins = [contents(os.path.join(source, file)) for file in sorted(os.listdir(source))]
@@ -203,14 +282,31 @@ class Installed:
     @once
     def go_program(self, kind, module):
         """Returns the directory with the program of a public Go module, given as `path@version`."""
+
         def fill(directory):
-            go, environment = self.go_compiler(), {**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": "", "CGO_ENABLED": "0"}
+            go, environment = (
+                self.go_compiler(),
+                {**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": "", "CGO_ENABLED": "0"},
+            )
             # `go install` rejects a module whose go.mod has a `replace`, so we build in the module's own directory.
             self.run([go, "mod", "download", module], cwd=directory, env=environment)
             found = subprocess.check_output([go, "mod", "download", "-json", module], cwd=directory, env=environment)
             # Without optimizations and debug information, it compiles much faster.
-            self.run([go, "build", "-mod=readonly", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w",
-                      "-o", directory, "."], cwd=json.loads(found)["Dir"], env=environment)
+            self.run(
+                [
+                    go,
+                    "build",
+                    "-mod=readonly",
+                    "-buildvcs=false",
+                    "-gcflags=all=-N -l -dwarf=false",
+                    "-ldflags=-s -w",
+                    "-o",
+                    directory,
+                    ".",
+                ],
+                cwd=json.loads(found)["Dir"],
+                env=environment,
+            )
 
         return cache.entry(kind, [module], fill)
 
@@ -227,7 +323,9 @@ class Installed:
             log.write((" ".join(words) + "\n").encode())
             log.flush()
             try:
-                done = subprocess.run(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=INSTALL_S_MAX, **options)
+                done = subprocess.run(
+                    words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=INSTALL_S_MAX, **options
+                )
             except subprocess.TimeoutExpired:
                 raise Unavailable(f"{words[0]} did not end within {INSTALL_S_MAX} s; see {self.log}") from None
         if done.returncode:
@@ -235,8 +333,12 @@ class Installed:
 
 
 def pom_of(artifacts):
-    dependencies = "".join("    <dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>\n"
-                           .format(*artifact.split(":")) for artifact in artifacts)
+    dependencies = "".join(
+        "    <dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>\n".format(
+            *artifact.split(":")
+        )
+        for artifact in artifacts
+    )
     return f"""<project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ouzel</groupId><artifactId>clients</artifactId><version>1</version>

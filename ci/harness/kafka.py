@@ -1,6 +1,7 @@
 """A broker's topics, records and groups, seen with confluent-kafka. Only the interpreter of `install.use_confluent` has
 it.
 """
+
 import collections
 import contextlib
 import functools
@@ -15,12 +16,16 @@ WITHIN_S = 90
 
 
 # A group's coordinator responds with these errors for a moment after its broker has started.
-STARTING = (confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS, confluent_kafka.KafkaError.COORDINATOR_NOT_AVAILABLE,
-            confluent_kafka.KafkaError.NOT_COORDINATOR)
+STARTING = (
+    confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    confluent_kafka.KafkaError.COORDINATOR_NOT_AVAILABLE,
+    confluent_kafka.KafkaError.NOT_COORDINATOR,
+)
 
 
 def of_group(method):
     """Repeats a request about a group until its coordinator is ready."""
+
     @functools.wraps(method)
     def asked(client, *words):
         end = time.monotonic() + WITHIN_S
@@ -33,6 +38,7 @@ def of_group(method):
                 time.sleep(0.1)
                 if error.args[0].code() == confluent_kafka.KafkaError.NOT_COORDINATOR:
                     client.reconnect()
+
     return asked
 
 
@@ -43,8 +49,13 @@ class Client:
         # Otherwise the library reports each lost connection, also when a check kills the broker. Without rebootstrap:
         # after the loss of its last broker, librdkafka 2.16 would use a coordinator that it has given up, and every
         # request about a group would time out.
-        self.settings = {"bootstrap.servers": bootstrap, "log_level": 2, "reconnect.backoff.max.ms": 500,
-                         "metadata.recovery.strategy": "none", **(login or logins.librdkafka())}
+        self.settings = {
+            "bootstrap.servers": bootstrap,
+            "log_level": 2,
+            "reconnect.backoff.max.ms": 500,
+            "metadata.recovery.strategy": "none",
+            **(login or logins.librdkafka()),
+        }
         # Replaced admin clients stay, because other threads may wait for their responses.
         self.admins = []
         self.reconnect()
@@ -61,7 +72,11 @@ class Client:
         outcomes = []
         producer = confluent_kafka.Producer({**self.settings, "linger.ms": 20, **settings})
         for record in records:
-            producer.produce(topic, **record, on_delivery=lambda error, sent: outcomes.append(error.name() if error else sent.offset()))
+            producer.produce(
+                topic,
+                **record,
+                on_delivery=lambda error, sent: outcomes.append(error.name() if error else sent.offset()),
+            )
             producer.poll(0)
         unsent_count = producer.flush(WITHIN_S)
         return outcomes + ["_TIMED_OUT"] * unsent_count
@@ -71,8 +86,16 @@ class Client:
         return [outcome for outcome in self.send(topic, records, **settings) if isinstance(outcome, str)]
 
     def consumer(self, group="suites", **settings):
-        return confluent_kafka.Consumer({**self.settings, "group.id": group, "enable.auto.commit": False, "enable.partition.eof": True,
-                                         "auto.offset.reset": "earliest", **settings})
+        return confluent_kafka.Consumer(
+            {
+                **self.settings,
+                "group.id": group,
+                "enable.auto.commit": False,
+                "enable.partition.eof": True,
+                "auto.offset.reset": "earliest",
+                **settings,
+            }
+        )
 
     def create(self, topic, partitions=1, **config):
         only(self.admin.create_topics([admin.NewTopic(topic, partitions, self.replicas, config=config)]))
@@ -83,22 +106,34 @@ class Client:
     def configure(self, topic, name, value):
         """Changes one setting of a topic."""
         entry = admin.ConfigEntry(name, value, incremental_operation=admin.AlterConfigOpType.SET)
-        only(self.admin.incremental_alter_configs([admin.ConfigResource(admin.ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])]))
+        only(
+            self.admin.incremental_alter_configs(
+                [admin.ConfigResource(admin.ConfigResource.Type.TOPIC, topic, incremental_configs=[entry])]
+            )
+        )
 
     def topics(self):
         return set(self.admin.list_topics(timeout=WITHIN_S).topics)
 
     def partitions(self, topic):
-        return [TopicPartition(topic, partition) for partition in self.admin.list_topics(topic, WITHIN_S).topics[topic].partitions]
+        return [
+            TopicPartition(topic, partition)
+            for partition in self.admin.list_topics(topic, WITHIN_S).topics[topic].partitions
+        ]
 
     def config(self, topic, name):
-        return only(self.admin.describe_configs([admin.ConfigResource(admin.ConfigResource.Type.TOPIC, topic)]))[name].value
+        return only(self.admin.describe_configs([admin.ConfigResource(admin.ConfigResource.Type.TOPIC, topic)]))[
+            name
+        ].value
 
     def range(self, topic):
         """Returns the sums of the first and of the next offsets of all partitions."""
         consumer = self.consumer()
         try:
-            ranges = [consumer.get_watermark_offsets(partition, WITHIN_S, cached=False) for partition in self.partitions(topic)]
+            ranges = [
+                consumer.get_watermark_offsets(partition, WITHIN_S, cached=False)
+                for partition in self.partitions(topic)
+            ]
             return sum(low for low, _ in ranges), sum(high for _, high in ranges)
         finally:
             consumer.close()
@@ -107,7 +142,9 @@ class Client:
         """Returns the number of records after the committed offsets, or None if a partition has no committed offset."""
         consumer, lag = self.consumer(group), 0
         try:
-            for partition in consumer.committed([partition for topic in topics for partition in self.partitions(topic)], WITHIN_S):
+            for partition in consumer.committed(
+                [partition for topic in topics for partition in self.partitions(topic)], WITHIN_S
+            ):
                 high = consumer.get_watermark_offsets(partition, WITHIN_S, cached=False)[1]
                 if high and partition.offset < 0:
                     return None
@@ -120,7 +157,12 @@ class Client:
         """Returns all messages of each partition."""
         consumer, partitions = self.consumer(), self.partitions(topic)
         try:
-            consumer.assign([TopicPartition(topic, partition.partition, confluent_kafka.OFFSET_BEGINNING) for partition in partitions])
+            consumer.assign(
+                [
+                    TopicPartition(topic, partition.partition, confluent_kafka.OFFSET_BEGINNING)
+                    for partition in partitions
+                ]
+            )
             return read_to_end(consumer, len(partitions))
         finally:
             consumer.close()
@@ -147,14 +189,20 @@ class Client:
             consumer.close()
 
     def groups(self):
-        return {group.group_id for group in self.admin.list_consumer_groups(request_timeout=WITHIN_S).result(WITHIN_S).valid}
+        return {
+            group.group_id for group in self.admin.list_consumer_groups(request_timeout=WITHIN_S).result(WITHIN_S).valid
+        }
 
     @of_group
     def committed(self, group):
         """Returns all committed offsets of a group: place -> [offset, metadata]."""
         if self.replicas > 1:
             return committed_in_cluster(self.bootstrap, group)
-        found = only(self.admin.list_consumer_group_offsets([confluent_kafka.ConsumerGroupTopicPartitions(group)], request_timeout=WITHIN_S))
+        found = only(
+            self.admin.list_consumer_group_offsets(
+                [confluent_kafka.ConsumerGroupTopicPartitions(group)], request_timeout=WITHIN_S
+            )
+        )
         return {f"{p.topic}/{p.partition}": [p.offset, p.metadata] for p in found.topic_partitions}
 
     @of_group
@@ -181,8 +229,12 @@ class Client:
     def describe(self, group):
         """Returns the state of a group, and the places of each member."""
         found = only(self.admin.describe_consumer_groups([group], request_timeout=WITHIN_S))
-        return found.state.name, {member.client_id: sorted(f"{p.topic}/{p.partition}" for p in
-                                  (member.assignment.topic_partitions if member.assignment else [])) for member in found.members}
+        return found.state.name, {
+            member.client_id: sorted(
+                f"{p.topic}/{p.partition}" for p in (member.assignment.topic_partitions if member.assignment else [])
+            )
+            for member in found.members
+        }
 
 
 def committed_in_cluster(bootstrap, group):
@@ -196,7 +248,10 @@ def committed_in_cluster(bootstrap, group):
                 found, error = client.all_committed(group)
                 if not error:
                     # confluent-kafka commits the metadata with the NUL of a C string.
-                    return {place: [offset, metadata.removesuffix("\0") or None] for place, (offset, metadata) in found.items()}
+                    return {
+                        place: [offset, metadata.removesuffix("\0") or None]
+                        for place, (offset, metadata) in found.items()
+                    }
                 if error not in wire.NO_COORDINATOR_HERE:
                     raise wire.Refused(f"OffsetFetch of group {group} has error {error}")
         time.sleep(0.1)
@@ -210,7 +265,10 @@ def only(futures):
 
 
 def pairs(partitions):
-    return {partition: [(message.key(), message.value()) for message in messages] for partition, messages in partitions.items()}
+    return {
+        partition: [(message.key(), message.value()) for message in messages]
+        for partition, messages in partitions.items()
+    }
 
 
 def read_to_end(consumer, partitions):

@@ -1,4 +1,5 @@
 """The records that were sent to one partition, and the rules that a compacted log keeps."""
+
 import collections
 import random
 
@@ -17,7 +18,7 @@ class Record(collections.namedtuple("Record", "key start bytes timestamp headers
 
     @property
     def value(self):
-        return None if self.bytes is None else POOL[self.start:self.start + self.bytes]
+        return None if self.bytes is None else POOL[self.start : self.start + self.bytes]
 
 
 class Ledger:
@@ -49,7 +50,9 @@ class Ledger:
     def end_at(self, end):
         """Takes over the end of the log after a kill. Records that nobody acknowledged may be missing there."""
         if not self.acknowledged <= end <= len(self.records):
-            self.faults.append(f"the log ends at {end}, with {self.acknowledged} records acknowledged and {len(self.records)} sent")
+            self.faults.append(
+                f"the log ends at {end}, with {self.acknowledged} records acknowledged and {len(self.records)} sent"
+            )
         del self.records[end:]
 
     def check_records(self, found):
@@ -83,7 +86,7 @@ class Ledger:
         for key, offset in state.items():
             if key not in expected:
                 return f"the deleted key {key!r} is back: offset {offset}"
-        self.forgotten = len({record.key for record in self.records[self.start:]} - {read.key for read in found})
+        self.forgotten = len({record.key for record in self.records[self.start :]} - {read.key for read in found})
         return None
 
 

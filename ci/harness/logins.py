@@ -3,6 +3,7 @@
 A suite with `--secure` puts one login into its environment. The clients of the suite and of its child processes then
 use that login, and every ouzel gets the token.
 """
+
 import base64
 import dataclasses
 import functools
@@ -35,30 +36,50 @@ class Login:
 
     def librdkafka(self):
         """Returns the settings of librdkafka, except for the callback that gives a bearer token."""
-        found = {"security.protocol": "SASL_SSL" if self.mechanism else "SSL", "ssl.ca.location": self.ca,
-                 "ssl.certificate.location": self.certificate, "ssl.key.location": self.key,
-                 "sasl.mechanism": self.mechanism, "sasl.username": self.password and self.user, "sasl.password": self.password}
+        found = {
+            "security.protocol": "SASL_SSL" if self.mechanism else "SSL",
+            "ssl.ca.location": self.ca,
+            "ssl.certificate.location": self.certificate,
+            "ssl.key.location": self.key,
+            "sasl.mechanism": self.mechanism,
+            "sasl.username": self.password and self.user,
+            "sasl.password": self.password,
+        }
         return {name: value for name, value in found.items() if value}
 
     def java(self):
-        found = {"security.protocol": "SASL_SSL" if self.mechanism else "SSL", "ssl.truststore.type": "PEM",
-                 "ssl.truststore.location": self.ca}
+        found = {
+            "security.protocol": "SASL_SSL" if self.mechanism else "SSL",
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": self.ca,
+        }
         if self.certificate:
-            return found | {"ssl.keystore.type": "PEM", "ssl.keystore.certificate.chain": text_of(self.certificate),
-                            "ssl.keystore.key": text_of(self.key)}
+            return found | {
+                "ssl.keystore.type": "PEM",
+                "ssl.keystore.certificate.chain": text_of(self.certificate),
+                "ssl.keystore.key": text_of(self.key),
+            }
         found["sasl.mechanism"] = self.mechanism
         if self.bearer:
-            return found | {"sasl.jaas.config": f"{JAVA_PACKAGE}.oauthbearer.OAuthBearerLoginModule required;",
-                            "sasl.login.callback.handler.class": f"{JAVA_PACKAGE}.oauthbearer.OAuthBearerLoginCallbackHandler",
-                            "sasl.oauthbearer.token.endpoint.url": f"file://{self.bearer}"}
+            return found | {
+                "sasl.jaas.config": f"{JAVA_PACKAGE}.oauthbearer.OAuthBearerLoginModule required;",
+                "sasl.login.callback.handler.class": f"{JAVA_PACKAGE}.oauthbearer.OAuthBearerLoginCallbackHandler",
+                "sasl.oauthbearer.token.endpoint.url": f"file://{self.bearer}",
+            }
         module = "plain.PlainLoginModule" if self.mechanism == PLAIN else "scram.ScramLoginModule"
-        return found | {"sasl.jaas.config": f'{JAVA_PACKAGE}.{module} required username="{self.user}" password="{self.password}";'}
+        return found | {
+            "sasl.jaas.config": f'{JAVA_PACKAGE}.{module} required username="{self.user}" password="{self.password}";'
+        }
 
     def python(self):
         """Returns the arguments of kafka-python and aiokafka, except for the provider of a bearer token."""
-        found = {"security_protocol": "SASL_SSL" if self.mechanism else "SSL", "ssl_context": self.tls_context(),
-                 "sasl_mechanism": self.mechanism, "sasl_plain_username": self.password and self.user,
-                 "sasl_plain_password": self.password}
+        found = {
+            "security_protocol": "SASL_SSL" if self.mechanism else "SSL",
+            "ssl_context": self.tls_context(),
+            "sasl_mechanism": self.mechanism,
+            "sasl_plain_username": self.password and self.user,
+            "sasl_plain_password": self.password,
+        }
         return {name: value for name, value in found.items() if value}
 
     def tls_context(self):
@@ -115,7 +136,13 @@ def secure(binary, directory):
 def use_own_user(broker, name):
     """Replaces `admin` by a user whose password and ACLs are in the metadata, so that they have to survive faults."""
     login = dataclasses.replace(current(), user=name, password=secrets.token_hex(12))
-    broker.run("user", "create", name, "--new-password-file", write_secret(os.path.join(broker.directory, "password"), login.password))
+    broker.run(
+        "user",
+        "create",
+        name,
+        "--new-password-file",
+        write_secret(os.path.join(broker.directory, "password"), login.password),
+    )
     for resource in (["--topic", "*"], ["--group", "*"], ["--cluster"]):
         broker.run("acl", "add", "--user", name, "--operation", "all", *resource)
     use(login)

@@ -1,4 +1,5 @@
 """MirrorMaker 2, the records that it copies, and the settings of the guide to a migration."""
+
 import os
 import re
 
@@ -33,7 +34,11 @@ class Cluster:
         """Produces records to all partitions. Returns the errors."""
         first, sent = sum(map(len, self.records.values())), []
         for number in range(first, first + RECORDS):
-            partition, key, value = number % len(self.records), b"key %d" % (number % 100), f"{self.name} {number}".encode()
+            partition, key, value = (
+                number % len(self.records),
+                b"key %d" % (number % 100),
+                f"{self.name} {number}".encode(),
+            )
             self.records[partition].append((key, value))
             sent.append({"partition": partition, "key": key, "value": value})
         # Kafka refuses the first batch if a new partition has no leader yet. Later ones must not overtake it.
@@ -62,8 +67,12 @@ class MirrorMaker:
         config = os.path.join(directory, "mirror.properties")
         with open(config, "w") as file:
             file.write(properties)
-        self.program = Jvm("org.apache.kafka.connect.mirror.MirrorMaker", os.path.join(jars, "*"),
-                           os.path.join(directory, "mirror.log"), [config])
+        self.program = Jvm(
+            "org.apache.kafka.connect.mirror.MirrorMaker",
+            os.path.join(jars, "*"),
+            os.path.join(directory, "mirror.log"),
+            [config],
+        )
 
     def log(self):
         return install.contents(self.program.log)

@@ -1,4 +1,5 @@
 """Network and mount namespaces for one test."""
+
 import concurrent.futures
 import ctypes
 import subprocess

@@ -1,4 +1,5 @@
 """The network of a run: a bridge in the namespace of the clients, and a namespace for each node."""
+
 import itertools
 import os
 import subprocess
@@ -17,8 +18,13 @@ def run(*words, script=None):
 
 def create_bridge():
     # Without a MAC address of its own, a bridge takes the lowest one of its ports, which changes when a node joins.
-    run("ip", "-batch", "-", script="link set lo up\nlink add name hub address 02:00:00:00:00:01 type bridge\n"
-                                    f"address add {CLIENTS_IP}/24 dev hub\nlink set hub up\n")
+    run(
+        "ip",
+        "-batch",
+        "-",
+        script="link set lo up\nlink add name hub address 02:00:00:00:00:01 type bridge\n"
+        f"address add {CLIENTS_IP}/24 dev hub\nlink set hub up\n",
+    )
 
 
 class Interface:
@@ -30,16 +36,33 @@ class Interface:
         self.enter = ["nsenter", f"--net={path}"]
         open(path, "w").close()
         run("unshare", f"--net={path}", "true")
-        run("ip", "-batch", "-", script=f"link add name port{number} type veth peer name eth0 netns {path}\nlink set port{number} master hub up\n")
-        run(*self.enter, "ip", "-batch", "-", script=f"link set lo up\naddress add {self.ip}/24 dev eth0\nlink set eth0 up\n")
+        run(
+            "ip",
+            "-batch",
+            "-",
+            script=f"link add name port{number} type veth peer name eth0 netns {path}\nlink set port{number} master hub up\n",
+        )
+        run(
+            *self.enter,
+            "ip",
+            "-batch",
+            "-",
+            script=f"link set lo up\naddress add {self.ip}/24 dev eth0\nlink set eth0 up\n",
+        )
 
     def limit(self, megabits):
         """Limits the rate at which the node sends to all other nodes. The queue holds 40 ms, as that of a switch may."""
-        run(*self.enter, "tc", "-batch", "-", script=f"""qdisc add dev eth0 root handle 1: htb default 2
+        run(
+            *self.enter,
+            "tc",
+            "-batch",
+            "-",
+            script=f"""qdisc add dev eth0 root handle 1: htb default 2
             class add dev eth0 parent 1: classid 1:1 htb rate 10gbit burst 1m cburst 1m quantum 65536
             class add dev eth0 parent 1: classid 1:2 htb rate {megabits}mbit burst 128k cburst 128k quantum 65536
             qdisc add dev eth0 parent 1:2 bfifo limit {max(megabits * 5000, 100_000)}
-            filter add dev eth0 parent 1: protocol ip u32 match ip dst {CLIENTS_IP} flowid 1:1\n""")
+            filter add dev eth0 parent 1: protocol ip u32 match ip dst {CLIENTS_IP} flowid 1:1\n""",
+        )
 
     def unlimit(self):
         run(*self.enter, "tc", "qdisc", "del", "dev", "eth0", "root")

@@ -1,4 +1,5 @@
 """A cluster of ouzel processes on loopback. A suite starts and stops it like one broker, and can reach each node."""
+
 import json
 import os
 import re
@@ -68,8 +69,14 @@ class Node(brokers.Ouzel):
     def ask(self, *words, within_s):
         """Runs a command of `ouzel cluster`. Returns the exit code and the output; the code is None after a timeout."""
         try:
-            done = subprocess.run([self.binary, "cluster", *words], env={**os.environ, "OUZEL_ADMIN": self.admin, "OUZEL_BOOTSTRAP": self.native},
-                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=within_s)
+            done = subprocess.run(
+                [self.binary, "cluster", *words],
+                env={**os.environ, "OUZEL_ADMIN": self.admin, "OUZEL_BOOTSTRAP": self.native},
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                timeout=within_s,
+            )
         except subprocess.TimeoutExpired:
             return None, f"no result within {within_s} s"
         return done.returncode, done.stdout
@@ -78,7 +85,9 @@ class Node(brokers.Ouzel):
         """Returns the first lines of `ouzel cluster status`, or None if they say that all is well."""
         # --admin skips the cross-check with the broker, which can use up the whole timeout during a fault.
         output = self.ask("status", "--admin", self.admin, within_s=within_s)[1]
-        return None if WELL in output else f"the status of node {self.id} is: {' / '.join(output.splitlines()[:4])[:400]}"
+        return (
+            None if WELL in output else f"the status of node {self.id} is: {' / '.join(output.splitlines()[:4])[:400]}"
+        )
 
     def leaders(self, topic):
         """Returns partition -> id of its leader, as this node tells it to Kafka's clients."""
@@ -96,7 +105,7 @@ class Cluster:
         # A node that leaves is no longer among `nodes`, although it may still run.
         self.name, self.nodes, self.leaving = f"ouzel on {count} nodes", [], []
         for number in range(count):
-            self.add(*disks[number:number + 1])
+            self.add(*disks[number : number + 1])
 
     @property
     def bootstrap(self):
@@ -192,14 +201,23 @@ class Cluster:
 
     def wait_for_successors(self, away):
         """Waits until no other node names this node as a leader."""
+
         def is_named():
-            return any(one["leader"] == away.id for node in self.nodes if node is not away for one in node.replica_sets())
+            return any(
+                one["leader"] == away.id for node in self.nodes if node is not away for one in node.replica_sets()
+            )
+
         if until(False, is_named, WHOLE_WITHIN_S, LOOK_S):
             raise RuntimeError(f"node {away.id} is still named as a leader after {WHOLE_WITHIN_S} s")
 
     def wait_for_preferred_leaders(self):
         def displaced():
-            return [one for one in self.nodes[0].replica_sets() if one["id"] != METADATA_SET and one["leader"] != one["replicas"][0]]
+            return [
+                one
+                for one in self.nodes[0].replica_sets()
+                if one["id"] != METADATA_SET and one["leader"] != one["replicas"][0]
+            ]
+
         if sets := until([], displaced, WHOLE_WITHIN_S):
             raise RuntimeError(f"the first replica does not lead after {WHOLE_WITHIN_S} s: {sets[0]}")
 

@@ -3,6 +3,7 @@
 A process reserves a block of ports by binding an abstract Unix socket with the block's name. Such a name belongs to the
 network namespace, as a port does, and the kernel releases it when the process ends.
 """
+
 import random
 import socket
 import threading

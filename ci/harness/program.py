@@ -1,4 +1,5 @@
 """Programs that a suite starts and ends."""
+
 import os
 import subprocess
 
@@ -9,7 +10,9 @@ def execute(*words, status=0, **options):
     """Runs a command in the repository. Returns its output. It must succeed with `status` 0, and fail with 1."""
     options = {"stdin": subprocess.DEVNULL, "stderr": subprocess.STDOUT, "cwd": ROOT, **options}
     done = subprocess.run(list(map(str, words)), stdout=subprocess.PIPE, text=True, **options)
-    assert status is None or (done.returncode == 0) == (status == 0), f"{words[0]} ended with {done.returncode}: {done.stdout[-3000:]}"
+    assert status is None or (done.returncode == 0) == (status == 0), (
+        f"{words[0]} ended with {done.returncode}: {done.stdout[-3000:]}"
+    )
     return done.stdout
 
 
@@ -49,16 +52,20 @@ class Child:
 
 
 class Program(Child):
-    """A program with its log. If it `responds`, `ask` reads its standard output. Otherwise the output goes to the log.
-    """
+    """A program with its log. If it `responds`, `ask` reads its standard output. Otherwise the output goes to the log."""
 
     def __init__(self, command, log, responds=False):
         self.command, self.log, self.responds = command, log, responds
 
     def start(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE if self.responds else log,
-                                            stderr=log, text=True)
+            self.process = subprocess.Popen(
+                self.command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE if self.responds else log,
+                stderr=log,
+                text=True,
+            )
 
     def ask(self):
         """Sends an empty line and returns the lines up to `end`."""
@@ -74,5 +81,20 @@ class Jvm(Program):
     """A Java program in a small JVM of its own."""
 
     def __init__(self, main, class_path, log, arguments=(), heap="256M", flags=(), responds=False):
-        super().__init__(["java", f"-Xmx{heap}", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.showDateTime=true",
-                          "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS", *flags, "-cp", class_path, main, *arguments], log, responds)
+        super().__init__(
+            [
+                "java",
+                f"-Xmx{heap}",
+                "-XX:TieredStopAtLevel=1",
+                "-XX:+UseSerialGC",
+                "-Dorg.slf4j.simpleLogger.showDateTime=true",
+                "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS",
+                *flags,
+                "-cp",
+                class_path,
+                main,
+                *arguments,
+            ],
+            log,
+            responds,
+        )

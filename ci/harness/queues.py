@@ -1,4 +1,5 @@
 """Share groups that a test drives request by request."""
+
 import collections
 import time
 
@@ -60,10 +61,14 @@ class Queue:
             assert eventually(True, lambda: expected.items() <= self.settings(address).items()), self.settings(address)
 
     def try_configure(self, settings):
-        return error_of(self.client.ask(self.client.any_node, "IncrementalAlterConfigs", 1, **settings_fields(self.group, settings)))
+        return error_of(
+            self.client.ask(self.client.any_node, "IncrementalAlterConfigs", 1, **settings_fields(self.group, settings))
+        )
 
     def settings(self, address=None):
-        response = self.client.must(lambda: address or self.client.any_node(), "DescribeConfigs", 4, **settings_fields(self.group, {}))
+        response = self.client.must(
+            lambda: address or self.client.any_node(), "DescribeConfigs", 4, **settings_fields(self.group, {})
+        )
         return {row["Name"]: row["Value"] for row in only(response, "Configs")}
 
     def add(self, *values):
@@ -84,7 +89,9 @@ class Queue:
 
     def ask(self, api, version, **fields):
         """Sends a request to the group's coordinator."""
-        return self.client.ask(self.client.coordinator(self.group, OF_GROUP), api, version, **{"GroupId": self.group, **fields})
+        return self.client.ask(
+            self.client.coordinator(self.group, OF_GROUP), api, version, **{"GroupId": self.group, **fields}
+        )
 
     def describe(self):
         return self.ask("ShareGroupDescribe", 1, GroupIds=[self.group])["Groups"][0]
@@ -99,10 +106,16 @@ class Queue:
     def expect_finished(self):
         """Waits until no job of partition 0 is unfinished."""
         expected = (self.client.end_offset(self.topic), 0)
-        assert eventually(expected, self.progress) == expected, f"start offset and lag are {self.progress()}, not {expected}"
+        assert eventually(expected, self.progress) == expected, (
+            f"start offset and lag are {self.progress()}, not {expected}"
+        )
 
     def try_reset(self, offset):
-        return error_of(self.ask("AlterShareGroupOffsets", 0, Topics=[{"TopicName": self.topic, "Partitions": [{"StartOffset": offset}]}]))
+        return error_of(
+            self.ask(
+                "AlterShareGroupOffsets", 0, Topics=[{"TopicName": self.topic, "Partitions": [{"StartOffset": offset}]}]
+            )
+        )
 
     def try_delete_offsets(self):
         return error_of(self.ask("DeleteShareGroupOffsets", 0, Topics=[{"TopicName": self.topic}]))
@@ -118,7 +131,11 @@ class Member:
         self.queue, self.id, self.epoch, self.assigned = queue, fresh("member"), 0, []
 
     def heartbeat(self, **changes):
-        fields = {"MemberId": self.id, "MemberEpoch": self.epoch, "SubscribedTopicNames": None if self.epoch else [self.queue.topic]}
+        fields = {
+            "MemberId": self.id,
+            "MemberEpoch": self.epoch,
+            "SubscribedTopicNames": None if self.epoch else [self.queue.topic],
+        }
         return self.queue.ask("ShareGroupHeartbeat", 1, **fields | changes)
 
     def partitions(self):
@@ -128,7 +145,9 @@ class Member:
         self.epoch = response["MemberEpoch"]
         if response["Assignment"]:
             self.assigned = response["Assignment"]["TopicPartitions"]
-        return sorted(index for row in self.assigned if row["TopicId"] == self.queue.topic_id for index in row["Partitions"])
+        return sorted(
+            index for row in self.assigned if row["TopicId"] == self.queue.topic_id for index in row["Partitions"]
+        )
 
     def leave(self):
         assert error_of(self.heartbeat(MemberEpoch=-1)) == errors.NONE
@@ -192,7 +211,9 @@ class Session:
         return self.receive("ShareFetch")
 
     def post(self, api, *acknowledgements, **changes):
-        fields = share_fields(self.queue.group, self.member_id, self.epoch, self.topic_id, {self.partition: acknowledgements})
+        fields = share_fields(
+            self.queue.group, self.member_id, self.epoch, self.topic_id, {self.partition: acknowledgements}
+        )
         self.connection.post(api, self.version, **fields | changes)
 
     def receive(self, api):
@@ -204,21 +225,46 @@ class Session:
 
 def share_fields(group, member_id, epoch, topic_id, partitions):
     """Returns the fields of ShareFetch and ShareAcknowledge. `partitions` is index -> acknowledgements."""
-    return {"GroupId": group, "MemberId": member_id, "ShareSessionEpoch": epoch, "Topics": topic_rows(topic_id, partitions),
-            "MaxWaitMs": WAIT_MS, "MinBytes": 1, "MaxBytes": 1 << 20, "MaxRecords": 500, "BatchSize": 500, "ShareAcquireMode": EXACT_COUNT}
+    return {
+        "GroupId": group,
+        "MemberId": member_id,
+        "ShareSessionEpoch": epoch,
+        "Topics": topic_rows(topic_id, partitions),
+        "MaxWaitMs": WAIT_MS,
+        "MinBytes": 1,
+        "MaxBytes": 1 << 20,
+        "MaxRecords": 500,
+        "BatchSize": 500,
+        "ShareAcquireMode": EXACT_COUNT,
+    }
 
 
 def topic_rows(topic_id, partitions):
     def batches(acknowledgements):
-        return [{"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": types} for first, last, *types in acknowledgements]
-    return [{"TopicId": topic_id, "Partitions": [{"PartitionIndex": index, "AcknowledgementBatches": batches(acknowledgements)}
-                                                 for index, acknowledgements in partitions.items()]}]
+        return [
+            {"FirstOffset": first, "LastOffset": last, "AcknowledgeTypes": types}
+            for first, last, *types in acknowledgements
+        ]
+
+    return [
+        {
+            "TopicId": topic_id,
+            "Partitions": [
+                {"PartitionIndex": index, "AcknowledgementBatches": batches(acknowledgements)}
+                for index, acknowledgements in partitions.items()
+            ],
+        }
+    ]
 
 
 def settings_fields(group, settings):
     """Returns the fields of a request that changes these settings of a group, or that describes all."""
     configs = [{"Name": name, "Value": str(value)} for name, value in settings.items()]
-    return {"Resources": [{"ResourceType": GROUP_RESOURCE, "ResourceName": group, "Configs": configs, "ConfigurationKeys": None}]}
+    return {
+        "Resources": [
+            {"ResourceType": GROUP_RESOURCE, "ResourceName": group, "Configs": configs, "ConfigurationKeys": None}
+        ]
+    }
 
 
 def jobs_of(response):
@@ -226,14 +272,22 @@ def jobs_of(response):
     jobs = []
     for row in (row for topic in response["Responses"] for row in topic["Partitions"]):
         sent = {record.offset: record.value and record.value.decode() for record in records_of(row)}
-        jobs += [Job(offset, acquired["DeliveryCount"], sent.get(offset))
-                 for acquired in row["AcquiredRecords"] for offset in range(acquired["FirstOffset"], acquired["LastOffset"] + 1)]
+        jobs += [
+            Job(offset, acquired["DeliveryCount"], sent.get(offset))
+            for acquired in row["AcquiredRecords"]
+            for offset in range(acquired["FirstOffset"], acquired["LastOffset"] + 1)
+        ]
     return jobs
 
 
 def records_of(response):
     """Returns all records of a response or of its row, also those that are not acquired."""
-    return [record for data in schemas.values(response, "Records") for batch in wire.batches(data or b"") for record in records.parse(*batch).records]
+    return [
+        record
+        for data in schemas.values(response, "Records")
+        for batch in wire.batches(data or b"")
+        for record in records.parse(*batch).records
+    ]
 
 
 def values(jobs):

@@ -2,6 +2,7 @@
 
 A skipped check fails the suite, unless the machine lacks a privilege for it or the caller passes `--allow-skips`.
 """
+
 import contextlib
 import os
 import re
@@ -28,7 +29,9 @@ LINE = re.compile(r"^(\d+) passed, (\d+) failed, (\d+) skipped$", re.MULTILINE)
 EXCUSE_LINE = re.compile(r"^  skipped (\d+), for lack of a privilege: ", re.MULTILINE)
 # A test that runs its own binary again with a filter prints such a line as well. Those lines have tests that were
 # filtered out.
-CARGO_LINE = re.compile(r"^test result: .*\. (\d+) passed; (\d+) failed; (\d+) ignored; .* 0 filtered out;", re.MULTILINE)
+CARGO_LINE = re.compile(
+    r"^test result: .*\. (\d+) passed; (\d+) failed; (\d+) ignored; .* 0 filtered out;", re.MULTILINE
+)
 # The tests that cargo-nextest has selected, and those that have passed. It calls the tests outside its filter skipped.
 NEXTEST_LINE = re.compile(r"^ *Summary \[.*\] (?:\d+/)?(\d+) tests? run: (\d+) passed", re.MULTILINE)
 
@@ -81,7 +84,11 @@ class Results:
         self.add_counts(title, status, CARGO_LINE.findall(output))
 
     def add_nextest(self, title, status, output):
-        self.add_counts(title, status, [(passed, int(selected) - int(passed), 0) for selected, passed in NEXTEST_LINE.findall(output)[-1:]])
+        self.add_counts(
+            title,
+            status,
+            [(passed, int(selected) - int(passed), 0) for selected, passed in NEXTEST_LINE.findall(output)[-1:]],
+        )
 
     def add_counts(self, title, status, lines):
         """Adds the passed, failed and skipped checks of a command. A crash, or a run without a check, is a failure."""
@@ -89,12 +96,16 @@ class Results:
         for counts in found:
             self.add(*counts)
         if (status and not any(failed for _, failed, _ in found)) or not any(map(sum, found)):
-            self.fail(f"{title} ended with exit code {status} and no failed test: a build error, a crash, the time limit, or no test")
+            self.fail(
+                f"{title} ended with exit code {status} and no failed test: a build error, a crash, the time limit, or no test"
+            )
 
     def refuse_skips(self):
         """Adds a failure if there is none, and a check was skipped without an excuse."""
         if self.skipped > self.excused and not self.failed and not os.environ.get(ALLOW_SKIPS):
-            self.fail(f"{self.skipped - self.excused} skipped, although no privilege is lacking; --allow-skips accepts this")
+            self.fail(
+                f"{self.skipped - self.excused} skipped, although no privilege is lacking; --allow-skips accepts this"
+            )
 
     def end(self):
         """Prints the last line of the suite. Returns its exit code."""
@@ -135,8 +146,15 @@ class Steps(Results):
     def run(self, command, within_s=None, **options):
         """Runs a command and prints its output. Returns its exit code and its output."""
         limit = ["timeout", "--kill-after=10", str(within_s)] if within_s else []
-        child = subprocess.Popen([*limit, *map(str, command)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                                 text=True, errors="replace", **options)
+        child = subprocess.Popen(
+            [*limit, *map(str, command)],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            errors="replace",
+            **options,
+        )
         lines = []
 
         def read():
@@ -144,6 +162,7 @@ class Steps(Results):
                 for line in child.stdout:
                     lines.append(line)
                     print(line, end="")
+
         reader = threading.Thread(target=read, daemon=True)
         reader.start()
         try:
@@ -175,7 +194,9 @@ class Steps(Results):
 
     def cargo_test(self, title, *command, within_s=TESTS_S_MAX, **options):
         """Runs `cargo test`, with all of its tests even after a failure."""
-        self.step(title, *command, "--locked", "--no-fail-fast", count=Results.add_cargo_test, within_s=within_s, **options)
+        self.step(
+            title, *command, "--locked", "--no-fail-fast", count=Results.add_cargo_test, within_s=within_s, **options
+        )
 
 
 def until(expected, look, within_s=WITHIN_S, every_s=0.2):

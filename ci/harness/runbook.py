@@ -1,4 +1,5 @@
 """The commands of a page in docs/, so that a suite runs them as they are written."""
+
 import contextlib
 import os
 import re
@@ -53,8 +54,12 @@ class Section:
     def serve(self, node, members):
         """Gives a node the flags of the next line, which is `ouzel serve`, with its own values."""
         _, _, *words = shlex.split(self.lines.pop(0), comments=True)
-        real = {"--advertise": "127.0.0.1", "--node-id": node.id, "--join": ",".join(one.peer for one in members),
-                "--token-file": os.path.join(os.path.dirname(node.directory), "token")}
+        real = {
+            "--advertise": "127.0.0.1",
+            "--node-id": node.id,
+            "--join": ",".join(one.peer for one in members),
+            "--token-file": os.path.join(os.path.dirname(node.directory), "token"),
+        }
 
         node.extra = ["--peer", node.peer]
         for flag in words[::2]:
@@ -74,8 +79,16 @@ class Section:
 
         home = os.path.dirname(node.directory)
         environment = {**os.environ, "OUZEL_BOOTSTRAP": node.native, "XDG_CONFIG_HOME": home}
-        done = subprocess.run(["bash", "-eo", "pipefail", "-c", "\n".join(script)], text=True, timeout=COMMAND_WITHIN_S, cwd=home,
-                              env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        done = subprocess.run(
+            ["bash", "-eo", "pipefail", "-c", "\n".join(script)],
+            text=True,
+            timeout=COMMAND_WITHIN_S,
+            cwd=home,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         if status not in (None, done.returncode):
             raise RuntimeError(f"{self.name}: `{line}` ended with {done.returncode}: {done.stdout[:2000]}")
         return done.stdout

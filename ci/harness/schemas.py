@@ -1,4 +1,5 @@
 """Any version of any of Kafka's messages, as a dictionary. The layouts are the schemas in the jar of Kafka's clients."""
+
 import functools
 import glob
 import json
@@ -24,7 +25,9 @@ def schemas():
 
 def api_names():
     """Returns key -> name of each API."""
-    return {schema["apiKey"]: name.removesuffix("Request") for name, schema in schemas().items() if name.endswith("Request")}
+    return {
+        schema["apiKey"]: name.removesuffix("Request") for name, schema in schemas().items() if name.endswith("Request")
+    }
 
 
 @functools.cache
@@ -53,7 +56,11 @@ def values(message, pattern):
     if isinstance(message, list):
         return [value for element in message for value in values(element, pattern)]
     if isinstance(message, dict):
-        return [found for name, value in message.items() for found in ([value] if re.fullmatch(pattern, name) else values(value, pattern))]
+        return [
+            found
+            for name, value in message.items()
+            for found in ([value] if re.fullmatch(pattern, name) else values(value, pattern))
+        ]
     return []
 
 
@@ -88,7 +95,7 @@ class Reader:
 
     def bytes(self, count):
         self.at += max(count, 0)
-        return self.data[self.at - max(count, 0):self.at]
+        return self.data[self.at - max(count, 0) : self.at]
 
     def text(self):
         return self.bytes(self.take("h")).decode()
@@ -147,18 +154,28 @@ class Layout:
         if kind == "uuid":
             return value
         if kind.startswith("[]"):
-            return self.length(value, "i") + b"".join(self.value({**field, "nullableVersions": "none"}, kind[2:], one) for one in value or [])
+            return self.length(value, "i") + b"".join(
+                self.value({**field, "nullableVersions": "none"}, kind[2:], one) for one in value or []
+            )
         if kind in ("string", "bytes", "records"):
             value = value.encode() if isinstance(value, str) else value
             return self.length(value, "h" if kind == "string" else "i") + (value or b"")
-        return b"\xff" if value is None else b"\1" * self.is_nullable(field) + self.structure(self.parts(field, kind), value)
+        return (
+            b"\xff"
+            if value is None
+            else b"\1" * self.is_nullable(field) + self.structure(self.parts(field, kind), value)
+        )
 
     def length(self, value, form):
         count = -1 if value is None else len(value)
         return unsigned(count + 1) if self.is_flexible else struct.pack(">" + form, count)
 
     def read_structure(self, fields, reader):
-        found = {field["name"]: self.read(field, field["type"], reader) for field in self.present(fields) if "tag" not in field}
+        found = {
+            field["name"]: self.read(field, field["type"], reader)
+            for field in self.present(fields)
+            if "tag" not in field
+        }
         for _ in range(read_unsigned(reader) if self.is_flexible else 0):
             read_unsigned(reader), reader.bytes(read_unsigned(reader))
         return found
@@ -175,7 +192,11 @@ class Layout:
             if kind.startswith("[]"):
                 return [self.read({**field, "nullableVersions": "none"}, kind[2:], reader) for _ in range(count)]
             return reader.bytes(count).decode() if kind == "string" else reader.bytes(count)
-        return None if self.is_nullable(field) and reader.take("b") < 0 else self.read_structure(self.parts(field, kind), reader)
+        return (
+            None
+            if self.is_nullable(field) and reader.take("b") < 0
+            else self.read_structure(self.parts(field, kind), reader)
+        )
 
 
 def default(field):
@@ -184,4 +205,12 @@ def default(field):
         return None
     if kind in NUMBERS:
         return given == "true" if kind == "bool" else int(given or "0", 0)
-    return NO_ID if kind == "uuid" else "" if kind in ("string", "bytes", "records") else [] if kind.startswith("[]") else {}
+    return (
+        NO_ID
+        if kind == "uuid"
+        else ""
+        if kind in ("string", "bytes", "records")
+        else []
+        if kind.startswith("[]")
+        else {}
+    )

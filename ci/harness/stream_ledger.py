@@ -8,6 +8,7 @@ command `stream_end` ends the producer and returns the number of turns. The host
     read PARTITION NUMBER OFFSET TIME     times are nanoseconds of the machine's monotonic clock
     failed TEXT                           the client gave up a record, or lost its position
 """
+
 import bisect
 import collections
 import itertools
@@ -36,14 +37,16 @@ class Ledger:
 
     def silent(self, kind, since):
         """Returns the partitions without an event of this kind after a time."""
-        return [partition for partition, events in enumerate(getattr(self, kind)) if not events or events[-1].at <= since]
+        return [
+            partition for partition, events in enumerate(getattr(self, kind)) if not events or events[-1].at <= since
+        ]
 
     def gap_s(self, start, end):
         """Returns the longest time between two acknowledgements of a partition, of those that end within a period."""
         longest = 0.0
         for events in self.acked:
             first, last = (bisect.bisect(events, at, key=lambda event: event.at) for at in (start, end))
-            longest = max([longest, *(b.at - a.at for a, b in itertools.pairwise(events[max(first - 1, 0):last]))])
+            longest = max([longest, *(b.at - a.at for a, b in itertools.pairwise(events[max(first - 1, 0) : last]))])
         return longest
 
     def faults(self, logs, turns):
@@ -67,7 +70,10 @@ def violations(acked, read, log, turns):
         highest = max(highest, number)
     for number, offset, _ in acked:
         if number not in offsets or (offset >= 0 and offset not in offsets[number]):
-            yield "lost", f"record {number} was acknowledged with offset {offset}, and is at {offsets.get(number, 'no offset')}"
+            yield (
+                "lost",
+                f"record {number} was acknowledged with offset {offset}, and is at {offsets.get(number, 'no offset')}",
+            )
     if len(acked) != turns:
         yield "failed", f"{len(acked)} of {turns} records were acknowledged"
     for seen, stored in itertools.zip_longest((event[:2] for event in read), log):

@@ -1,4 +1,5 @@
 """The clients of ci/tests/cluster and ci/nemesis. Each runs one stream (stream_ledger.py) through all faults."""
+
 import os
 import time
 
@@ -25,8 +26,16 @@ class Stream:
         settings in the dictionaries `producer` and `consumer`. With `has_defaults`, librdkafka keeps its back-offs.
         """
         self.host.start()
-        self.call("stream", STARTED_WITHIN_S, topic=self.name, partitions=self.partitions, turn_ms=self.turn_ms, ledger=self.path,
-                  timeout_ms=timeout_ms, **settings)
+        self.call(
+            "stream",
+            STARTED_WITHIN_S,
+            topic=self.name,
+            partitions=self.partitions,
+            turn_ms=self.turn_ms,
+            ledger=self.path,
+            timeout_ms=timeout_ms,
+            **settings,
+        )
 
     def call(self, verb, within_s=WITHIN_S, **arguments):
         response = self.host.call(verb, within_s, **arguments)
@@ -45,8 +54,10 @@ class Stream:
     def wait_for(self, kind, since):
         """Waits until each partition has an event of this kind after a time."""
         if silent := until([], lambda: self.current().silent(kind, since), WITHIN_S, LOOK_S):
-            raise RuntimeError(f"{self.name}: no record of the partitions {silent} was {kind} for {time.monotonic() - since:.0f} s; "
-                               f"failures: {self.ledger.failed[:1]}; its log: {self.host.log}")
+            raise RuntimeError(
+                f"{self.name}: no record of the partitions {silent} was {kind} for {time.monotonic() - since:.0f} s; "
+                f"failures: {self.ledger.failed[:1]}; its log: {self.host.log}"
+            )
 
     def end(self):
         self.turns = self.call("stream_end")
@@ -54,6 +65,11 @@ class Stream:
     def faults(self, kafka):
         """Reads the topic of an ended stream with a new consumer. Returns rule -> violations."""
         found = kafka.messages(self.name)
-        logs = [[(int(message.value()), message.offset()) for message in found[partition]] for partition in range(self.partitions)]
-        until(True, lambda: all(len(read) >= len(log) for read, log in zip(self.current().read, logs)), WITHIN_S, LOOK_S)
+        logs = [
+            [(int(message.value()), message.offset()) for message in found[partition]]
+            for partition in range(self.partitions)
+        ]
+        until(
+            True, lambda: all(len(read) >= len(log) for read, log in zip(self.current().read, logs)), WITHIN_S, LOOK_S
+        )
         return self.ledger.faults(logs, self.turns)

@@ -1,4 +1,5 @@
 """Checks the verdict of pytest, the cache, the ports, and the direction of imports."""
+
 import concurrent.futures
 import os
 import re
@@ -20,23 +21,41 @@ def empty_cache(tmp_path, monkeypatch):
     monkeypatch.setattr(cache, "ROOT", str(tmp_path / "cache"))
 
 
-@pytest.mark.parametrize(("source", "flags", "last_line"), [
-    ("def test(): pass", [], "1 passed, 0 failed, 0 skipped"),
-    ("def test(): assert False", [], "0 passed, 1 failed, 0 skipped"),
-    ("", [], "0 passed, 1 failed, 0 skipped"),
-    ("def test(): pytest.skip()", ["-n1"], "0 passed, 1 failed, 1 skipped"),
-    ("def test(): pytest.skip()", ["--allow-skips"], "0 passed, 0 failed, 1 skipped"),
-    ("def test(): pytest.xfail()", [], "0 passed, 1 failed, 1 skipped"),
-    ("def test(): verdict.excuse('root')", [], "0 passed, 0 failed, 1 skipped"),
-    ("@pytest.mark.timed\ndef test(): pass", ["-n1"], "0 passed, 1 failed, 0 skipped"),
-])
+@pytest.mark.parametrize(
+    ("source", "flags", "last_line"),
+    [
+        ("def test(): pass", [], "1 passed, 0 failed, 0 skipped"),
+        ("def test(): assert False", [], "0 passed, 1 failed, 0 skipped"),
+        ("", [], "0 passed, 1 failed, 0 skipped"),
+        ("def test(): pytest.skip()", ["-n1"], "0 passed, 1 failed, 1 skipped"),
+        ("def test(): pytest.skip()", ["--allow-skips"], "0 passed, 0 failed, 1 skipped"),
+        ("def test(): pytest.xfail()", [], "0 passed, 1 failed, 1 skipped"),
+        ("def test(): verdict.excuse('root')", [], "0 passed, 0 failed, 1 skipped"),
+        ("@pytest.mark.timed\ndef test(): pass", ["-n1"], "0 passed, 1 failed, 0 skipped"),
+    ],
+)
 def test_pytest_passes_only_if_every_test_has_passed(tmp_path, source, flags, last_line):
     file = tmp_path / "test_planted.py"
     file.write_text(f"import pytest\nfrom harness import verdict\n{source}\n")
     os.environ.pop(ALLOW_SKIPS, None)
 
-    done = subprocess.run([sys.executable, "-m", "pytest", "-c", CI / "pytest.ini", "--rootdir", tmp_path, "--confcutdir", tmp_path, *flags, file],
-                          stdout=subprocess.PIPE, text=True)
+    done = subprocess.run(
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-c",
+            CI / "pytest.ini",
+            "--rootdir",
+            tmp_path,
+            "--confcutdir",
+            tmp_path,
+            *flags,
+            file,
+        ],
+        stdout=subprocess.PIPE,
+        text=True,
+    )
     assert done.stdout.splitlines()[-1] == last_line
     assert (done.returncode == 0) == (" 0 failed" in last_line)
 

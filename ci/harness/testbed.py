@@ -1,4 +1,5 @@
 """The processes and the directory of a test."""
+
 import collections
 import contextlib
 import os

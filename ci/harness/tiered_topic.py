@@ -1,4 +1,5 @@
 """A topic with one tiered partition, and the ledger of its records."""
+
 import itertools
 import os
 
@@ -17,8 +18,12 @@ WITHIN_S = 60
 
 
 def quick_settings(testbed):
-    return {"remote.storage.url": f"file://{testbed.path('bucket')}", "remote.storage.chunk.bytes": "64KiB",
-            "remote.storage.upload.interval.ms": 100, "log.retention.check.interval.ms": 100}
+    return {
+        "remote.storage.url": f"file://{testbed.path('bucket')}",
+        "remote.storage.chunk.bytes": "64KiB",
+        "remote.storage.upload.interval.ms": 100,
+        "log.retention.check.interval.ms": 100,
+    }
 
 
 def eventually(holds):
@@ -27,7 +32,11 @@ def eventually(holds):
 
 def segment_bytes(node):
     """Returns the size of all segment files of a node."""
-    paths = (os.path.join(folder, name) for folder, _, names in os.walk(os.path.join(node.data, "partitions")) for name in names)
+    paths = (
+        os.path.join(folder, name)
+        for folder, _, names in os.walk(os.path.join(node.data, "partitions"))
+        for name in names
+    )
     try:
         return sum(os.path.getsize(path) for path in paths if path.endswith(".segment"))
     except FileNotFoundError:
@@ -44,7 +53,14 @@ class TieredTopic:
         self.client.create(name, **config)
 
     def producer(self, **settings):
-        producer = Producer({**self.client.settings, "enable.idempotence": True, "batch.num.messages": self.batch_record_count, **settings})
+        producer = Producer(
+            {
+                **self.client.settings,
+                "enable.idempotence": True,
+                "batch.num.messages": self.batch_record_count,
+                **settings,
+            }
+        )
         producer.list_topics(self.name, WITHIN_S)
         if "transactional.id" in settings:
             producer.init_transactions(WITHIN_S)
@@ -52,6 +68,7 @@ class TieredTopic:
 
     def produce(self, mib, producer=None, **fields):
         """Produces records, and returns their numbers."""
+
         def note(error, sent):
             assert error is None
             self.records[sent.offset()] = int(sent.value())
@@ -65,15 +82,20 @@ class TieredTopic:
 
     def offset(self, timestamp):
         """Returns the result of ListOffsets at the leader."""
+
         def ask(node):
             with wire.Client(node.bootstrap) as client:
                 rows = [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": timestamp}]
-                response = client.request("ListOffsets", 9, ReplicaId=-1, Topics=[{"Name": self.name, "Partitions": rows}])
+                response = client.request(
+                    "ListOffsets", 9, ReplicaId=-1, Topics=[{"Name": self.name, "Partitions": rows}]
+                )
             found.extend(row["Offset"] for row in wire.rows_of(response).values() if not row["ErrorCode"])
             return bool(found)
 
         found = []
-        assert eventually(lambda: any(ask(node) for node in nodes.nodes_of(self.broker) if node.runs())), "no node leads"
+        assert eventually(lambda: any(ask(node) for node in nodes.nodes_of(self.broker) if node.runs())), (
+            "no node leads"
+        )
         return found[0]
 
     def wait_until_tiered(self, local_mib=2):
@@ -86,10 +108,16 @@ class TieredTopic:
 
     def expected(self, start=0, isolation="read_committed"):
         hidden = self.aborted if isolation == "read_committed" else ()
-        return [(offset, number) for offset, number in sorted(self.records.items()) if offset >= start and number not in hidden]
+        return [
+            (offset, number)
+            for offset, number in sorted(self.records.items())
+            if offset >= start and number not in hidden
+        ]
 
     def read(self, start=0, isolation="read_committed"):
-        consumer = self.client.consumer(**{"isolation.level": isolation, "auto.offset.reset": "error", "fetch.wait.max.ms": 50})
+        consumer = self.client.consumer(
+            **{"isolation.level": isolation, "auto.offset.reset": "error", "fetch.wait.max.ms": 50}
+        )
         try:
             consumer.assign([TopicPartition(self.name, 0, start)])
             return [(message.offset(), int(message.value())) for message in kafka.read_to_end(consumer, 1)[0]]

@@ -1,4 +1,5 @@
 """A disk with ext4 that can stall or lose its power under a real process: tools/vdisk as a child process."""
+
 import os
 import socket
 import subprocess
@@ -21,7 +22,9 @@ class Disk(Child):
 
     def __enter__(self):
         # In a process group of its own, the disk outlives Ctrl-C until the brokers on it have ended.
-        self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+        self.process = subprocess.Popen(
+            self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+        )
         if not self.process.stdout.readline().startswith(b"ouzel-vdisk ready"):
             raise RuntimeError("ouzel-vdisk did not create a disk; see its error above")
         return self

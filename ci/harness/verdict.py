@@ -1,6 +1,7 @@
 """The pytest plugin that keeps a run from passing or failing by accident. A skip fails unless the machine lacks a
 privilege, timed tests refuse to run beside others, and the last line is `N passed, N failed, N skipped`.
 """
+
 import os
 
 import pytest

@@ -1,4 +1,5 @@
 """Runs `ouzel bench verify`, which loads a broker, ends it, starts it again and reads everything back."""
+
 import subprocess
 
 # Time limit for a run that hangs, and the addition for each round. Tests use it in place of the fixed limit of pytest.
@@ -20,14 +21,32 @@ def expect_pass_with_tiers(testbed, rounds, seed, *flags):
 
 def run(testbed, rounds, seed, *flags):
     """Prints the output of a run. Returns its exit code and that output."""
-    words = [testbed.binary, "bench", "verify", "--rounds", rounds, "--seed", seed, "--data-dir", testbed.directory, *flags]
+    words = [
+        testbed.binary,
+        "bench",
+        "verify",
+        "--rounds",
+        rounds,
+        "--seed",
+        seed,
+        "--data-dir",
+        testbed.directory,
+        *flags,
+    ]
     if testbed.options.shards:
         words += ["--shards", testbed.options.shards]
     if testbed.options.keep:
         words.append("--keep")
 
-    done = subprocess.run(list(map(str, words)), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, errors="replace", timeout=RUN_S_MAX + rounds * ROUND_S_MAX)
+    done = subprocess.run(
+        list(map(str, words)),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        errors="replace",
+        timeout=RUN_S_MAX + rounds * ROUND_S_MAX,
+    )
     print(done.stdout)
     return done.returncode, done.stdout
 

@@ -9,6 +9,7 @@ The kernel limits a cgroup, not a device. So this process enters the limited cgr
 Reads and writes each have the whole limit. The kernel grants a limit in slices of up to 100 ms, so a saturated volume
 stalls for longer than a real one.
 """
+
 import collections
 import contextlib
 import os
@@ -22,7 +23,10 @@ Counters = collections.namedtuple("Counters", "read_bytes written_bytes writes f
 
 BASIC_CLOUD = Limits(125_000_000, 3000)
 # The package and the flags of each `mkfs`. A discard would punch holes into the image.
-MKFS = {"ext4": ("e2fsprogs", ["-m0", "-b4096", "-Enodiscard,lazy_itable_init=0"]), "btrfs": ("btrfs-progs", ["--nodiscard"])}
+MKFS = {
+    "ext4": ("e2fsprogs", ["-m0", "-b4096", "-Enodiscard,lazy_itable_init=0"]),
+    "btrfs": ("btrfs-progs", ["--nodiscard"]),
+}
 
 
 class Unavailable(RuntimeError):
@@ -62,7 +66,15 @@ class Volume:
         os.makedirs(self.mount, exist_ok=True)
         try:
             # With holes in the image, each flush would also commit the journal of the host's file system.
-            run("dd", "if=/dev/zero", f"of={image}", "bs=1M", f"count={self.size_bytes >> 20}", "oflag=direct", "status=none")
+            run(
+                "dd",
+                "if=/dev/zero",
+                f"of={image}",
+                "bs=1M",
+                f"count={self.size_bytes >> 20}",
+                "oflag=direct",
+                "status=none",
+            )
             device = run("losetup", "--find", "--show", "--direct-io=on", image).strip()
         finally:
             image.unlink(missing_ok=True)
@@ -84,7 +96,10 @@ def counters(device):
 def require(file_system):
     """Installs the programs for a volume, or raises Unavailable."""
     # A new namespace needs the same capability as a mount.
-    if not os.path.exists("/dev/loop-control") or subprocess.run(["unshare", "--uts", "true"], capture_output=True).returncode:
+    if (
+        not os.path.exists("/dev/loop-control")
+        or subprocess.run(["unshare", "--uts", "true"], capture_output=True).returncode
+    ):
         raise Unavailable("this needs loop devices, and the privilege to mount file systems")
 
     # A kernel lists a module only after it has loaded it.
@@ -148,7 +163,9 @@ def rules(version, limits):
 
 def finally_run(script, *arguments):
     """Returns a context that runs a shell script at its end, or when this process is killed."""
-    return subprocess.Popen(["sh", "-c", f"read -r _; {script}", *arguments], stdin=subprocess.PIPE, start_new_session=True)
+    return subprocess.Popen(
+        ["sh", "-c", f"read -r _; {script}", *arguments], stdin=subprocess.PIPE, start_new_session=True
+    )
 
 
 def run(*words):

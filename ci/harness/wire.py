@@ -3,6 +3,7 @@
 schemas.py encodes the messages. Only the login, ApiVersions, Metadata, Produce and Fetch have fixed layouts here,
 because measurements send them at high rates, and on machines without Java.
 """
+
 import socket
 import struct
 
@@ -78,7 +79,7 @@ def batches(records):
         if at + 12 + length > len(records):
             break
         last = struct.unpack_from(">i", records, at + 23)[0]
-        yield base, base + last + 1, records[at:at + 12 + length]
+        yield base, base + last + 1, records[at : at + 12 + length]
         at += 12 + length
 
 
@@ -254,8 +255,13 @@ class Client:
 
     def latest_offsets(self, places, version, **fields):
         """Returns (topic, partition) -> offset, for those of the places that get no error."""
-        topics = [{"Name": topic, "Partitions": [{"PartitionIndex": index, "Timestamp": -1} for name, index in places if name == topic]}
-                  for topic in dict(places)]
+        topics = [
+            {
+                "Name": topic,
+                "Partitions": [{"PartitionIndex": index, "Timestamp": -1} for name, index in places if name == topic],
+            }
+            for topic in dict(places)
+        ]
         response = self.request("ListOffsets", version, ReplicaId=-1, Topics=topics, **fields)
         return {place: row["Offset"] for place, row in rows_of(response).items() if not row["ErrorCode"]}
 
@@ -272,14 +278,20 @@ class Client:
 
     def commit(self, group, topic, offset, note, partitions=1):
         """Commits an offset of the first partitions. Returns the error of the first one."""
-        rows = [{"PartitionIndex": index, "CommittedOffset": offset, "CommittedMetadata": note} for index in range(partitions)]
+        rows = [
+            {"PartitionIndex": index, "CommittedOffset": offset, "CommittedMetadata": note}
+            for index in range(partitions)
+        ]
         response = self.request("OffsetCommit", 2, GroupId=group, Topics=[{"Name": topic, "Partitions": rows}])
         return rows_of(response)[topic, 0]["ErrorCode"]
 
     def all_committed(self, group):
         """Returns all committed offsets of a group (place -> [offset, metadata]), and the error."""
         response = self.request("OffsetFetch", 2, GroupId=group, Topics=None)
-        found = {f"{topic}/{index}": [row["CommittedOffset"], row["Metadata"] or ""] for (topic, index), row in rows_of(response).items()}
+        found = {
+            f"{topic}/{index}": [row["CommittedOffset"], row["Metadata"] or ""]
+            for (topic, index), row in rows_of(response).items()
+        }
         return found, response["ErrorCode"] or max(schemas.errors(response), default=0)
 
     def committed(self, group, topic):
@@ -290,17 +302,26 @@ class Client:
 
     def describe(self, topics):
         """Returns (topic, partition) -> its row of Metadata."""
-        response = self.request("Metadata", 7, Topics=[{"Name": topic} for topic in topics], AllowAutoTopicCreation=False)
+        response = self.request(
+            "Metadata", 7, Topics=[{"Name": topic} for topic in topics], AllowAutoTopicCreation=False
+        )
         return rows_of(response)
 
     def init_producers(self, transactional_ids):
         """Returns the response to InitProducerId for each id. None stands for an idempotent producer."""
-        return self.pipeline("InitProducerId", 1, [{"TransactionalId": name, "TransactionTimeoutMs": WITHIN_MS} for name in transactional_ids])
+        return self.pipeline(
+            "InitProducerId",
+            1,
+            [{"TransactionalId": name, "TransactionTimeoutMs": WITHIN_MS} for name in transactional_ids],
+        )
 
     def create_topics(self, names, partitions=1, config=(), replicas=1):
         """Creates topics. `config` has pairs of name and value."""
         settings = [{"Name": name, "Value": value} for name, value in config]
-        topics = [{"Name": name, "NumPartitions": partitions, "ReplicationFactor": replicas, "Configs": settings} for name in names]
+        topics = [
+            {"Name": name, "NumPartitions": partitions, "ReplicationFactor": replicas, "Configs": settings}
+            for name in names
+        ]
         self.change("CreateTopics", 4, Topics=topics, timeoutMs=WITHIN_MS)
 
     def delete_topics(self, names):

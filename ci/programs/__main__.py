@@ -1,4 +1,5 @@
 """Runs a program. Arguments: its name, or the full name of a module of another package, and those of the program."""
+
 import importlib
 import sys
 

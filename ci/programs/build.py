@@ -4,6 +4,7 @@ dev      all programs, examples and tests, without optimizing the test programs
 release  the binary that people install, and ouzel-next, to which the tests upgrade it
 clients  Kafka's clients and tools, pytest and cargo-nextest
 """
+
 import os
 
 from harness import command, dependencies, install
@@ -26,8 +27,16 @@ def main():
 def dev():
     # A package that is built alone has other features, and would compile its dependencies again.
     with dependencies.cached("debug"):
-        command.build("the workspace", "dev", "--workspace", "--bins", "--examples", "--tests", "--keep-going",
-                      RUSTC_WRAPPER=os.environ.get("RUSTC_WRAPPER", RUSTC_WRAPPER))
+        command.build(
+            "the workspace",
+            "dev",
+            "--workspace",
+            "--bins",
+            "--examples",
+            "--tests",
+            "--keep-going",
+            RUSTC_WRAPPER=os.environ.get("RUSTC_WRAPPER", RUSTC_WRAPPER),
+        )
 
 
 def release():

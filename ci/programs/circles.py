@@ -1,28 +1,88 @@
 """Finds circles of imports between the files of a crate, and imports of a higher layer. The files of a circle all lead
 to each other through `use` and paths, and can only be understood, tested and changed together. Part of ci/deps.
 """
+
 import collections
 import os
 import re
 
 # The largest circle that each crate may have, in files. Numbers may only go down.
-LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
-           "broker/transactions": 1, "client": 3, "protocol": 5, "runtime": 2, "security": 1, "storage": 2,
-           "broker/admin-api": 1, "tools/cli": 1, "tools/migration": 2, "tools/toolkit": 1, "broker/remote": 1,
-           "broker/bucket": 1}
+LARGEST = {
+    "bench": 2,
+    "broker/admin": 1,
+    "broker/core": 2,
+    "broker/groups": 3,
+    "broker/server": 5,
+    "broker/transactions": 1,
+    "client": 3,
+    "protocol": 5,
+    "runtime": 2,
+    "security": 1,
+    "storage": 2,
+    "broker/admin-api": 1,
+    "tools/cli": 1,
+    "tools/migration": 2,
+    "tools/toolkit": 1,
+    "broker/remote": 1,
+    "broker/bucket": 1,
+}
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
-    "broker/server": ["security", "*", "requests", "memory", "net", "config", "startup", "peers", "replication",
-                      "shard", "cluster", "connection", "partitions",
-                      "services/comparisons", "services/moves", "services/repair", "services/losses", "services/tiers",
-                      "services/backups", "services/coordinators", "services/queues", "services/groups",
-                      "services/transactions", "services/reports", "services", "api/kafka", "api/native", "api/admin", "api",
-                      "node"],
+    "broker/server": [
+        "security",
+        "*",
+        "requests",
+        "memory",
+        "net",
+        "config",
+        "startup",
+        "peers",
+        "replication",
+        "shard",
+        "cluster",
+        "connection",
+        "partitions",
+        "services/comparisons",
+        "services/moves",
+        "services/repair",
+        "services/losses",
+        "services/tiers",
+        "services/backups",
+        "services/coordinators",
+        "services/queues",
+        "services/groups",
+        "services/transactions",
+        "services/reports",
+        "services",
+        "api/kafka",
+        "api/native",
+        "api/admin",
+        "api",
+        "node",
+    ],
     "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
-    "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
-                "recovery", "store", "transactions", "replicated", "repair", "shard_transfer", "copy"],
+    "storage": [
+        "format",
+        "*",
+        "metadata_log",
+        "state",
+        "space",
+        "segment",
+        "journal",
+        "core",
+        "read",
+        "write",
+        "cleanup",
+        "recovery",
+        "store",
+        "transactions",
+        "replicated",
+        "repair",
+        "shard_transfer",
+        "copy",
+    ],
     "tools/cli": ["*", "commands", "args", "printed_commands", "main"],
 }
 
@@ -38,7 +98,7 @@ def without_tests(text):
     for match in re.finditer(r"#\[cfg\((?:all\()?test\b[^\]]*\]\s*", text):
         if match.start() < at:
             continue
-        kept.append(text[at:match.start()])
+        kept.append(text[at : match.start()])
         at = end_of_item(text, match.end())
     return "".join(kept) + text[at:]
 
@@ -116,8 +176,14 @@ class Crate:
     def module_of(self, path):
         """Returns the module that defines an item, through modules that pass it on."""
         for _ in range(5):
-            passed = next((self.passed_on[path[:end]] + path[end:] for end in range(len(path), 0, -1)
-                           if path[:end] in self.passed_on and path[:end] not in self.modules), None)
+            passed = next(
+                (
+                    self.passed_on[path[:end]] + path[end:]
+                    for end in range(len(path), 0, -1)
+                    if path[:end] in self.passed_on and path[:end] not in self.modules
+                ),
+                None,
+            )
             if passed is None:
                 break
             path = passed
@@ -127,8 +193,11 @@ class Crate:
 
     def imports(self):
         """Returns the modules that each module uses, without itself and the root."""
-        return {module: {target for path in paths if (target := self.module_of(path)) not in (module, ())}
-                for module, paths in self.paths.items() if module}
+        return {
+            module: {target for path in paths if (target := self.module_of(path)) not in (module, ())}
+            for module, paths in self.paths.items()
+            if module
+        }
 
 
 def circles(imports):
@@ -164,7 +233,9 @@ def upward(imports, layers):
     """Returns the imports of a higher layer, as pairs of modules."""
     names = {module: layer_of(module, layers) for module in imports}
     height = {module: layers.index(name) for module, name in names.items() if name in layers}
-    return [(module, target) for module in height for target in imports[module] if height[module] < height.get(target, 0)]
+    return [
+        (module, target) for module in height for target in imports[module] if height[module] < height.get(target, 0)
+    ]
 
 
 def faults(root, lists):

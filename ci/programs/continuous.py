@@ -1,4 +1,5 @@
 """Runs ci/lint and then ci/test, also if the first one fails. The last line has the results of both."""
+
 import os
 
 from harness import command

@@ -3,6 +3,7 @@ of a crate (ci/programs/circles.py), that `unsafe` is forbidden in every crate e
 turns on in its users' programs, that every path in docs/architecture.md exists, and the documents of guarantees and limits
 (ci/programs/documents.py). Needs cargo.
 """
+
 import json
 import re
 import subprocess
@@ -24,20 +25,20 @@ ALLOWED = {
     "ouzel-remote": "ouzel-protocol ouzel-security ouzel-broker-core",
     "ouzel-bucket": "ouzel-protocol ouzel-remote",
     "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups "
-                    "ouzel-transactions ouzel-remote",
+    "ouzel-transactions ouzel-remote",
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
-                   "ouzel-client ouzel-admin-api",
+    "ouzel-client ouzel-admin-api",
     "ouzel-client": "ouzel-protocol",
     "ouzel-admin-api": "ouzel-client ouzel-protocol",
     "ouzel-toolkit": "ouzel-client ouzel-protocol",
     "ouzel-migration": "ouzel-client ouzel-protocol ouzel-toolkit",
     "ouzel-bench": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-admin-api",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
-             "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket",
+    "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket",
     "ouzel-next": "ouzel ouzel-protocol",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-remote",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "
-                  "ouzel-transactions ouzel-remote",
+    "ouzel-transactions ouzel-remote",
     "ouzel-vdisk": "",
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.
@@ -83,8 +84,10 @@ LINK_ACCESS = re.compile(r"\bLink\b|peer_links\s*\.(link|connected|connected_to_
 # A feature keeps its state in its own service, and not in the struct that all code shares.
 SHARD_STATE_FIELDS_MAX = 25
 # A word in back quotes that looks like a path of this repository. It may be a glob.
-PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|security|storage|tools)/"
-                  r"|[A-Za-z.-]+\.(md|toml|lock)$")
+PATH = re.compile(
+    r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|security|storage|tools)/"
+    r"|[A-Za-z.-]+\.(md|toml|lock)$"
+)
 
 
 def main():
@@ -95,7 +98,14 @@ def main():
     root = asked.root.resolve()
     faults = list(circles.faults(root, asked.circles))
     if not asked.circles:
-        faults += [*crate_faults(root), *handler_faults(root), *service_faults(root), *bench_faults(root), *level_faults(root), *path_faults(root)]
+        faults += [
+            *crate_faults(root),
+            *handler_faults(root),
+            *service_faults(root),
+            *bench_faults(root),
+            *level_faults(root),
+            *path_faults(root),
+        ]
         faults += [*documents.guarantee_faults(root), *documents.limit_faults(root)]
     for line in [*faults, f"{len(faults)} fault(s)"]:
         print(f"ci/deps: {line}")
@@ -108,8 +118,12 @@ def crate_faults(root):
     if root.samefile(command.ROOT):
         metadata(root, "--locked", "--filter-platform", "x86_64-unknown-linux-gnu")
     packages = metadata(root, "--no-deps")["packages"]
-    edges = {(package["name"], used["name"], used["kind"] or "normal")
-             for package in packages for used in package["dependencies"] if used.get("path")}
+    edges = {
+        (package["name"], used["name"], used["kind"] or "normal")
+        for package in packages
+        for used in package["dependencies"]
+        if used.get("path")
+    }
     print(f"{len(edges)} edges between {len(packages)} crates")
     if not edges:
         yield "no edge between our crates was seen: the output of cargo metadata changed"

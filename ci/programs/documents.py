@@ -1,17 +1,27 @@
 """Checks documents against the code: docs/internals/guarantee-tests.md and docs/reference/limits.md."""
+
 import re
 
 # The limits of state machines. Each count in them bounds a table, unless it is in NO_TABLES.
 LIMIT_FILES = ("broker/core/src/limits.rs", "broker/groups/src/limits.rs", "broker/transactions/src/limits.rs")
 # These bound one request, one record or one slice of work.
-NO_TABLES = {"CONFIG_ENTRY_COUNT_MAX", "ENTRY_RECORD_COUNT_MAX", "FINAL_OFFSET_COUNT_MAX", "MOVE_COUNT_MAX", "PROTOCOL_COUNT_MAX",
-             "RETURN_COUNT_MAX", "TIER_CHANGE_COUNT_MAX"}
+NO_TABLES = {
+    "CONFIG_ENTRY_COUNT_MAX",
+    "ENTRY_RECORD_COUNT_MAX",
+    "FINAL_OFFSET_COUNT_MAX",
+    "MOVE_COUNT_MAX",
+    "PROTOCOL_COUNT_MAX",
+    "RETURN_COUNT_MAX",
+    "TIER_CHANGE_COUNT_MAX",
+}
 TEST_LINK = r"\[(\w+)\]\(\.\./\.\./(\S+?)\)"
 
 
 def guarantee_faults(root):
     """Yields the promises without a row in the map, and the rows whose promise or test does not exist."""
-    promises = paragraphs((root / "docs/reference/guarantees.md").read_text().partition("## Known faults")[0].partition("\n## ")[2])
+    promises = paragraphs(
+        (root / "docs/reference/guarantees.md").read_text().partition("## Known faults")[0].partition("\n## ")[2]
+    )
     rows = re.findall(r'(?m)^\| (".*") \|(.*)\|$', (root / "docs/internals/guarantee-tests.md").read_text())
     quotes = [quote for quoted, _ in rows for quote in re.findall(r'"(.*?)"', quoted)]
     for promise in promises:
@@ -37,16 +47,25 @@ def paragraphs(text):
 
 def has_test(file, name):
     """Returns whether a file has a test of Rust, a test of pytest, or a scenario of the simulator with this name."""
-    pattern = rf"(?m)#\[(tokio::)?test.*\s+(#\[ignore.*\s+)?(async )?fn {name}\(|^def (?=test_){name}\(|^ +{name}: \w+ =>"
+    pattern = (
+        rf"(?m)#\[(tokio::)?test.*\s+(#\[ignore.*\s+)?(async )?fn {name}\(|^def (?=test_){name}\(|^ +{name}: \w+ =>"
+    )
     return file.exists() and bool(re.search(pattern, file.read_text()))
 
 
 def limit_faults(root):
     """Yields the numbers in docs/reference/limits.md that differ from their constants, and the limits that the page lacks."""
-    sources = [*root.glob("broker/*/src/**/*.rs"), *root.glob("storage/src/**/*.rs"), root / "protocol/src/kafka/limits.rs",
-               root / "protocol/src/share.rs"]
-    constants = {(name, int(value)) for source in sources
-                 for name, value in re.findall(r"const (\w+): \w+ = (\d[\d_]*);", source.read_text())}
+    sources = [
+        *root.glob("broker/*/src/**/*.rs"),
+        *root.glob("storage/src/**/*.rs"),
+        root / "protocol/src/kafka/limits.rs",
+        root / "protocol/src/share.rs",
+    ]
+    constants = {
+        (name, int(value))
+        for source in sources
+        for name, value in re.findall(r"const (\w+): \w+ = (\d[\d_]*);", source.read_text())
+    }
     page = (root / "docs/reference/limits.md").read_text()
     for number, name in re.findall(r"(\d[\d,]*) \(`([A-Z_]+)`\)", page):
         if (name, int(number.replace(",", ""))) not in constants:

@@ -5,11 +5,23 @@ before a large change is merged. `--resume` continues a run that was interrupted
 Installs its tools as ci/test does. The last line is `N passed, N failed, N skipped`. The exit code is 0 only if every
 step ran and passed. See docs/internals/testing.md.
 """
+
 import dataclasses
 
 from harness.results import Results
 from programs import tier
-from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
+from programs.tier.step import (
+    BUILD_CLIENTS,
+    BUILD_DEV,
+    BUILD_RELEASE,
+    Load,
+    Step,
+    cargo_test,
+    nextest,
+    on_dev,
+    on_release,
+    simulator,
+)
 
 UNTIMED = "-m 'not timed'"
 NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
@@ -61,8 +73,10 @@ def nemesis(name, usual_s, words):
 
 def compaction_power_cuts(name, usual_s, seeds):
     """Returns simulated power cuts during compaction, with new seeds in each run."""
-    line = (f"set -x; OUZEL_COMPACTION_SEED=$SRANDOM OUZEL_COMPACTION_SEEDS={seeds} "
-            "ci/nextest --color never --profile spare-cpu --test store compaction::a_power_cut")
+    line = (
+        f"set -x; OUZEL_COMPACTION_SEED=$SRANDOM OUZEL_COMPACTION_SEEDS={seeds} "
+        "ci/nextest --color never --profile spare-cpu --test store compaction::a_power_cut"
+    )
     return Step(name, usual_s, f"bash -c '{line}'", Load.COMPUTES, Results.add_nextest, needs=(BUILD_DEV.name,))
 
 
@@ -90,8 +104,10 @@ COMPUTING = [
     on_dev("deps-faults", 100, "ci/pytest ci/tests/test_deps.py", Load.COMPUTES),
     # ci/test plays the first 2,000 seeds.
     simulator("sim-replicas", 50, "replicas --seed 2001 --seeds 8000"),
-    *(simulator(f"sim-{name}", mode.usual_s, mode.words(mode.first, mode.seeds))
-      for name, mode in SIMULATOR_MODES.items()),
+    *(
+        simulator(f"sim-{name}", mode.usual_s, mode.words(mode.first, mode.seeds))
+        for name, mode in SIMULATOR_MODES.items()
+    ),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
     compaction_power_cuts("sim-compaction", 60, 50),
     *MUTATIONS,
@@ -105,7 +121,9 @@ WAITING = [
     on_release("clients", 300, "ci/pytest ci/tests/clients -k 'not shards and not kill'"),
     on_release("clients-kill", 30, "ci/pytest ci/tests/clients -k kill"),
     # On one node, these tools have nothing to move.
-    on_release("clients-moves", 40, "ci/pytest ci/tests/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
+    on_release(
+        "clients-moves", 40, "ci/pytest ci/tests/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"
+    ),
     on_release("clients-transactions", 300, "ci/pytest ci/tests/clients --long --nodes 3 -k transactions"),
     on_release("transactions-cluster", 300, f"ci/pytest ci/tests/transactions --nodes 3 {UNTIMED}"),
     on_release("queues", 600, "ci/pytest ci/tests/queues -m '(slow or full) and not timed'"),
@@ -113,8 +131,12 @@ WAITING = [
     on_release("queues-shards", 120, f"ci/pytest ci/tests/queues --short --shards 16 {UNTIMED}"),
     on_release("cluster", 150, f"ci/pytest ci/tests/cluster {NODE_FAULTS} {UNTIMED}"),
     on_release("backup-rounds", 90, "ci/pytest ci/tests/backups/test_rounds.py -m slow"),
-    on_release("restore", 90, "ci/pytest ci/tests/backups/test_restore.py ci/tests/backups/test_disaster.py -m 'slow or full'"),
-    on_release("restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"),
+    on_release(
+        "restore", 90, "ci/pytest ci/tests/backups/test_restore.py ci/tests/backups/test_disaster.py -m 'slow or full'"
+    ),
+    on_release(
+        "restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"
+    ),
     on_release("restore-topic", 90, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
     on_release("formats", 60, "ci/pytest ci/tests/formats"),
     on_release("bucket", 200, "ci/pytest ci/tests/bucket -m 'slow or full'"),
@@ -128,7 +150,11 @@ WAITING = [
     on_release("compaction", 40, "ci/pytest ci/tests/compaction --rounds 5"),
     on_glommio("crash", 25, "ci/pytest ci/tests/test_crash.py --rounds 6"),
     on_glommio("cluster", 25, f"ci/pytest ci/tests/cluster --short {UNTIMED}"),
-    on_glommio("clients", 120, "ci/pytest ci/tests/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'"),
+    on_glommio(
+        "clients",
+        120,
+        "ci/pytest ci/tests/clients -k '(confluent-kafka or kafka-python or native or largest) and not shards'",
+    ),
     on_glommio("groups", 100, "ci/pytest ci/tests/groups -n 4 --short"),
     on_glommio("queues", 120, f"ci/pytest ci/tests/queues --short {UNTIMED}"),
     on_release("kafka-images", 240, "ci/pytest ci/tests/kafka_images"),
@@ -138,18 +164,33 @@ WAITING = [
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
     on_release("security-tests", 120, "ci/pytest ci/tests/security -m 'not timed and not full' -k 'not test_turns'"),
     on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),
-    *(on_release(f"security-{name}", 80, f"ci/pytest ci/tests/security/test_{name}.py", Load.TIMED if name in TIMED_SECURITY else Load.WAITS)
-      for name in SECURITY),
+    *(
+        on_release(
+            f"security-{name}",
+            80,
+            f"ci/pytest ci/tests/security/test_{name}.py",
+            Load.TIMED if name in TIMED_SECURITY else Load.WAITS,
+        )
+        for name in SECURITY
+    ),
 ]
 STALLING = [
     on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
-    nemesis("shards", 150, "--seed 1 --minutes 0 --serial --shards 16 --no-bucket --faults kill-all,cut,port,clock,wipe,journal,segment,index,metadata"),
+    nemesis(
+        "shards",
+        150,
+        "--seed 1 --minutes 0 --serial --shards 16 --no-bucket --faults kill-all,cut,port,clock,wipe,journal,segment,index,metadata",
+    ),
     nemesis("topic-restore", 240, "--seed 1 --scenario topic-restore"),
     nemesis("planted", 80, "--planted"),
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
-    nemesis("secure", 280, "--seed 1 --minutes 0 --serial --nodes 5 --secure "
-                           "--faults pause,hiccups,restart,kill-all,link,one-way,cut,slow,full,frozen,wipe,journal,clock,bucket,chunks"),
+    nemesis(
+        "secure",
+        280,
+        "--seed 1 --minutes 0 --serial --nodes 5 --secure "
+        "--faults pause,hiccups,restart,kill-all,link,one-way,cut,slow,full,frozen,wipe,journal,clock,bucket,chunks",
+    ),
     nemesis("moves", 220, "--seed 1 --minutes 3 --traffic --upgrade --no-bucket"),
     nemesis("early-acks", 220, "--seed 1 --minutes 3 --early-acks --moves --no-bucket"),
     on_release("cluster-growth", 150, "ci/pytest ci/tests/elastic/test_growth.py -s", Load.STALLS),

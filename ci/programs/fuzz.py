@@ -6,6 +6,7 @@ A failing input is kept in target/fuzz/artifacts/NAME; add it to tools/fuzz/corp
 target/fuzz/corpus from run to run. The last line is `N passed, N failed, N skipped`, in targets; without a nightly
 toolchain every target is skipped, which needs --allow-skips.
 """
+
 import os
 import re
 import subprocess
@@ -21,17 +22,25 @@ BUILD = os.path.join(command.TARGET, "fuzz")
 # optimisation the build takes half as long.
 INSTRUMENTED = {
     "RUSTFLAGS": "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 "
-                 "-Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table "
-                 "-Cllvm-args=-sanitizer-coverage-trace-compares -Zsanitizer=address",
-    "CARGO_TARGET_DIR": BUILD, "CARGO_PROFILE_RELEASE_LTO": "off", "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16",
-    "CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS": "true", "CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS": "true",
+    "-Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table "
+    "-Cllvm-args=-sanitizer-coverage-trace-compares -Zsanitizer=address",
+    "CARGO_TARGET_DIR": BUILD,
+    "CARGO_PROFILE_RELEASE_LTO": "off",
+    "CARGO_PROFILE_RELEASE_CODEGEN_UNITS": "16",
+    "CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS": "true",
+    "CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS": "true",
 }
 
 
 def main():
     parser = command.parser("ci/fuzz", __doc__, keep=False, profile=False)
-    parser.add_argument("--seconds", metavar="N", type=int, default=60,
-                        help="time of all targets together, without the build (default: 60); each gets at least 1 s")
+    parser.add_argument(
+        "--seconds",
+        metavar="N",
+        type=int,
+        default=60,
+        help="time of all targets together, without the build (default: 60); each gets at least 1 s",
+    )
     parser.add_argument("--target", metavar="NAME", action="append", help="run this target only; may be repeated")
     parser.add_argument("--keep", action="store_true", help="add small inputs that reach new code to tools/fuzz/corpus")
     asked, results = parser.parse_args(), Results()
@@ -44,7 +53,9 @@ def main():
     for name in set(targets) - set(known):
         parser.error(f"there is no target {name}; there are: {' '.join(known)}")
     # `--target` is given so that build scripts are not instrumented.
-    build = f"cargo +nightly build --locked --release --target {HOST} -p ouzel-fuzz --features libfuzzer --bin libfuzzer"
+    build = (
+        f"cargo +nightly build --locked --release --target {HOST} -p ouzel-fuzz --features libfuzzer --bin libfuzzer"
+    )
     if not succeeds("cargo", "+nightly", "--version"):
         results.skip("there is no nightly toolchain (rustup toolchain install nightly --profile minimal)", len(targets))
     elif subprocess.run(build.split(), env={**os.environ, **INSTRUMENTED}).returncode:
@@ -63,8 +74,18 @@ def fuzz(results, name, seconds, keep):
     for directory in found, artifacts:
         os.makedirs(directory, exist_ok=True)
     # libFuzzer writes new inputs to the first directory. It only reads the committed corpus.
-    passed = libfuzzer(name, log, found, committed, f"-max_total_time={seconds}", "-max_len=32768", "-timeout=20",
-                       "-rss_limit_mb=2048", f"-artifact_prefix={artifacts}/", "-print_final_stats=1")
+    passed = libfuzzer(
+        name,
+        log,
+        found,
+        committed,
+        f"-max_total_time={seconds}",
+        "-max_len=32768",
+        "-timeout=20",
+        "-rss_limit_mb=2048",
+        f"-artifact_prefix={artifacts}/",
+        "-print_final_stats=1",
+    )
     text = Path(log).read_text(errors="replace")
     if passed:
         inputs, edges = ([0, *re.findall(rf"{label}: +(\d+)", text)][-1] for label in ("executed_units", "cov"))
@@ -80,5 +101,12 @@ def fuzz(results, name, seconds, keep):
 def libfuzzer(name, log, *words):
     """Runs the fuzzer with its output in the file `log`. Returns whether it succeeds."""
     with open(log, "wb") as file:
-        return subprocess.run([f"{BUILD}/{HOST}/release/libfuzzer", *words], stdout=file, stderr=subprocess.STDOUT,
-                              env={**os.environ, "OUZEL_FUZZ_TARGET": name}).returncode == 0
+        return (
+            subprocess.run(
+                [f"{BUILD}/{HOST}/release/libfuzzer", *words],
+                stdout=file,
+                stderr=subprocess.STDOUT,
+                env={**os.environ, "OUZEL_FUZZ_TARGET": name},
+            ).returncode
+            == 0
+        )

@@ -1,4 +1,5 @@
 """Runs the tests of the crates with cargo-nextest. Ignored tests run too, unless `--run-ignored` says otherwise."""
+
 import os
 import sys
 

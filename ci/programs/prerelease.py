@@ -4,13 +4,17 @@ such as Kafka Streams and Flink. These steps are slow and few changes affect the
 Installs its tools as ci/test does. The last line is `N passed, N failed, N skipped`. The exit code is 0 only if every
 step ran and passed. See docs/internals/testing.md.
 """
+
 import dataclasses
 
 from programs import tier
 from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, on_release
 
 ECOSYSTEM = {
-    **{tool: f"test_{tool}.py" for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry", "terraform")},
+    **{
+        tool: f"test_{tool}.py"
+        for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry", "terraform")
+    },
     **{tool: f"test_counting.py -k {tool}" for tool in ("faust", "quix")},
     **{f"{tool}-once": f"test_exactly_once.py -k {tool}" for tool in ("streams", "flink", "connect")},
 }
@@ -21,7 +25,10 @@ STEPS = [
     BUILD_CLIENTS,
     # With an empty cache, the recipe for Rust compiles for up to 15 minutes.
     dataclasses.replace(on_release("testcontainers", 180, "ci/pytest ci/tests/testcontainers"), limit_s=3600),
-    *(on_release(f"ecosystem-{name}", 240, f"ci/pytest ci/tests/ecosystem/{tests}") for name, tests in ECOSYSTEM.items()),
+    *(
+        on_release(f"ecosystem-{name}", 240, f"ci/pytest ci/tests/ecosystem/{tests}")
+        for name, tests in ECOSYSTEM.items()
+    ),
     # No planned step may stall its client for more than 5 s.
     on_release("helm", 1300, "ci/pytest ci/tests/helm", Load.STALLS),
     # It has a short watchdog, and it needs the host's dpkg for itself.

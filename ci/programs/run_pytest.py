@@ -1,4 +1,5 @@
 """Runs pytest on the suites of ci/tests, in the environment that has Kafka's clients for Python."""
+
 import os
 import subprocess
 import sys
@@ -15,7 +16,12 @@ def main():
     command.prepare_clients()
     interpreter = install.Installed().python()
 
-    settings = ["-c", os.path.join(command.ROOT, "ci", "pytest.ini"), "-o", f"cache_dir={os.path.join(command.TARGET, 'pytest')}"]
+    settings = [
+        "-c",
+        os.path.join(command.ROOT, "ci", "pytest.ini"),
+        "-o",
+        f"cache_dir={os.path.join(command.TARGET, 'pytest')}",
+    ]
     words = [interpreter, "-m", "pytest", *settings, *sys.argv[1:]]
     if subprocess.run([*PRIVATE_MOUNTS, "true"], stderr=subprocess.DEVNULL).returncode == 0:
         words = PRIVATE_MOUNTS + words

@@ -9,6 +9,7 @@ operations.
 Both need the nightly toolchain. Miri is installed (rustup) if it is missing. The last line is `N passed, N failed, N
 skipped`, in tests; a sanitizer that is missing is skipped as one, which needs --allow-skips.
 """
+
 import os
 import subprocess
 
@@ -35,14 +36,42 @@ def main():
         return steps.end()
     if asked.only != "miri":
         # `--target` is given so that build scripts are not instrumented.
-        steps.cargo_test("AddressSanitizer", "cargo", "+nightly", "test", "-p", "ouzel-runtime", "--features", "glommio", "--lib", "--tests",
-                         "--target", "x86_64-unknown-linux-gnu", "--target-dir", os.path.join(command.TARGET, "sanitize"),
-                         "--", "--include-ignored",
-                         env={**os.environ, "RUSTFLAGS": os.environ.get("RUSTFLAGS", "") + " -Zsanitizer=address"})
+        steps.cargo_test(
+            "AddressSanitizer",
+            "cargo",
+            "+nightly",
+            "test",
+            "-p",
+            "ouzel-runtime",
+            "--features",
+            "glommio",
+            "--lib",
+            "--tests",
+            "--target",
+            "x86_64-unknown-linux-gnu",
+            "--target-dir",
+            os.path.join(command.TARGET, "sanitize"),
+            "--",
+            "--include-ignored",
+            env={**os.environ, "RUSTFLAGS": os.environ.get("RUSTFLAGS", "") + " -Zsanitizer=address"},
+        )
     if asked.only != "asan":
-        if succeeds("cargo", "+nightly", "miri", "--version") or succeeds("rustup", "component", "add", "miri", "rust-src", "--toolchain", "nightly"):
-            steps.cargo_test("Miri", "cargo", "+nightly", "miri", "test", "-p", "ouzel-runtime", "--test", "memory",
-                             "--target-dir", os.path.join(command.TARGET, "miri"))
+        if succeeds("cargo", "+nightly", "miri", "--version") or succeeds(
+            "rustup", "component", "add", "miri", "rust-src", "--toolchain", "nightly"
+        ):
+            steps.cargo_test(
+                "Miri",
+                "cargo",
+                "+nightly",
+                "miri",
+                "test",
+                "-p",
+                "ouzel-runtime",
+                "--test",
+                "memory",
+                "--target-dir",
+                os.path.join(command.TARGET, "miri"),
+            )
         else:
             steps.skip("this nightly toolchain has no Miri")
     return steps.end()

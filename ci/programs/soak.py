@@ -5,13 +5,24 @@ simulators take turns, with new seeds in each turn.
 The sanitizers and the fuzzer need a nightly toolchain. The last line is `N passed, N failed, N skipped`. The exit code
 is 0 only if every step ran and passed. See docs/internals/testing.md.
 """
+
 import dataclasses
 import os
 import random
 import shlex
 
 from programs import full, tier
-from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, nextest, on_dev, on_release, simulator
+from programs.tier.step import (
+    BUILD_CLIENTS,
+    BUILD_DEV,
+    BUILD_RELEASE,
+    Load,
+    Step,
+    nextest,
+    on_dev,
+    on_release,
+    simulator,
+)
 
 TURN_MINUTES = 25
 # Each mode of the cluster simulator plays this many times as many seeds as in ci/full.
@@ -68,8 +79,16 @@ def turn(number, data_dir):
         # The first turn builds the fuzzer.
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
         simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),
-        simulator(f"sim-tiers-{number}", 150, f"cluster --tiers{' --transactions' * (number % 2)} --first {seed} --seconds 150"),
-        simulator(f"sim-queues-{number}", 100, f"cluster --transactions --queues{' --moves' * (number % 2)} --first {seed} --seconds 100"),
+        simulator(
+            f"sim-tiers-{number}",
+            150,
+            f"cluster --tiers{' --transactions' * (number % 2)} --first {seed} --seconds 150",
+        ),
+        simulator(
+            f"sim-queues-{number}",
+            100,
+            f"cluster --transactions --queues{' --moves' * (number % 2)} --first {seed} --seconds 100",
+        ),
         simulator(f"sim-cluster-{number}", 150, f"cluster --first {seed} --seconds 150"),
     ]
 
@@ -77,9 +96,13 @@ def turn(number, data_dir):
 def new_seeds():
     """Returns a run of the replica simulator and of each mode of the cluster simulator, with new seeds."""
     first = random.randrange(1 << 30)
-    return [simulator("sim-schedules", 600, f"replicas --seed {random.randrange(1 << 40)} --seeds 100000"),
-            *(simulator(f"sim-seeds-{name}", SEEDS_FACTOR * mode.usual_s, mode.words(first, SEEDS_FACTOR * mode.seeds))
-              for name, mode in full.SIMULATOR_MODES.items())]
+    return [
+        simulator("sim-schedules", 600, f"replicas --seed {random.randrange(1 << 40)} --seeds 100000"),
+        *(
+            simulator(f"sim-seeds-{name}", SEEDS_FACTOR * mode.usual_s, mode.words(first, SEEDS_FACTOR * mode.seeds))
+            for name, mode in full.SIMULATOR_MODES.items()
+        ),
+    ]
 
 
 def steps(minutes, data_dir=None):
@@ -90,8 +113,17 @@ def steps(minutes, data_dir=None):
 
 def main():
     parser = tier.parser("ci/soak", __doc__)
-    parser.add_argument("--minutes", type=int, default=75, help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 75)")
+    parser.add_argument(
+        "--minutes",
+        type=int,
+        default=75,
+        help=f"usual time of the turns, each of which takes {TURN_MINUTES} (default: 75)",
+    )
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/pytest")
-    parser.add_argument("--mutations", action="store_true", help="only break each rule in turn; passes if the simulators catch every fault")
+    parser.add_argument(
+        "--mutations",
+        action="store_true",
+        help="only break each rule in turn; passes if the simulators catch every fault",
+    )
     asked = parser.parse_args()
     return tier.main(asked, MUTATIONS if asked.mutations else steps(asked.minutes, asked.data_dir))

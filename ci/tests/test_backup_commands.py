@@ -1,4 +1,5 @@
 """`ouzel backup`, and the bucket in the status, in the metrics and in the description of a topic."""
+
 import json
 import os
 import re
@@ -56,7 +57,9 @@ def test_a_damaged_object_fails_the_verification_until_a_full_backup(testbed, bu
     assert path.name in ouzel(node, f"backup verify --backup {made['time']}", status=1)
 
 
-@pytest.mark.parametrize("spoil", [os.unlink, lambda path: path.write_bytes(bytes(path.stat().st_size))], ids=["lost", "damaged"])
+@pytest.mark.parametrize(
+    "spoil", [os.unlink, lambda path: path.write_bytes(bytes(path.stat().st_size))], ids=["lost", "damaged"]
+)
 def test_an_unusable_pack_spoils_no_later_backup(testbed, bucket, spoil):
     node = with_orders(testbed.ouzel(settings={**bucket.settings, "backup.interval.ms": 0}))
     ouzel(node, "backup create")
@@ -182,7 +185,9 @@ def test_an_outage_of_the_bucket_is_a_warning_until_it_ends(testbed, bucket):
         found = [warning["what"] for warning in as_json(node, "cluster status")["health"]["warnings"]]
         return [what for what in found if re.search("bucket|backup", what)]
 
-    node = testbed.ouzel(settings={**bucket.settings, "backup.interval.ms": 500, "remote.storage.upload.interval.ms": 100})
+    node = testbed.ouzel(
+        settings={**bucket.settings, "backup.interval.ms": 500, "remote.storage.upload.interval.ms": 100}
+    )
     ouzel(node, "backup create")
     assert metric(node, "ouzel_bucket_up") == 1
 
@@ -191,7 +196,9 @@ def test_an_outage_of_the_bucket_is_a_warning_until_it_ends(testbed, bucket):
     for words in "cannot use the bucket", "the last backup is", "a backup failed":
         assert until(True, lambda: words in str(warnings())), warnings()
     assert metric(node, "ouzel_bucket_up") == 0
-    assert until(True, lambda: metric(node, "ouzel_backup_age_seconds") > 3 * metric(node, "ouzel_backup_interval_seconds"))
+    assert until(
+        True, lambda: metric(node, "ouzel_backup_age_seconds") > 3 * metric(node, "ouzel_backup_interval_seconds")
+    )
 
     away.rename(bucket.directory)
     assert until([], warnings) == []
@@ -221,8 +228,14 @@ def with_orders(node):
 def ouzel(node, line, status=0):
     """Runs a command, which must end with `status`. Returns stderr and then stdout."""
     environment = {**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native}
-    done = subprocess.run([node.binary, *line.split()], env=environment, stdin=subprocess.DEVNULL,
-                          capture_output=True, text=True, timeout=brokers.COMMAND_WITHIN_S)
+    done = subprocess.run(
+        [node.binary, *line.split()],
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=brokers.COMMAND_WITHIN_S,
+    )
     assert done.returncode == status, done.stderr
     return done.stderr + done.stdout
 

@@ -1,4 +1,5 @@
 """A node of three falls behind while producers write: with the smallest memory and window of a shard, or with a slow disk."""
+
 import glob
 import itertools
 import os
@@ -59,14 +60,16 @@ class Load:
         while not self.is_ending:
             try:
                 with wire.Client(node.bootstrap) as client:
-                    self.write_once(client, [index for (_, index), leader in client.leaders(TOPIC).items() if leader == node.id])
+                    self.write_once(
+                        client, [index for (_, index), leader in client.leaders(TOPIC).items() if leader == node.id]
+                    )
             except OSError:
                 pass
             time.sleep(10 * REQUEST_S)
 
     def write_once(self, client, led):
         for at in range(0, len(led), PARTITIONS_IN_REQUEST):
-            due, partitions = time.monotonic() + REQUEST_S, led[at:at + PARTITIONS_IN_REQUEST]
+            due, partitions = time.monotonic() + REQUEST_S, led[at : at + PARTITIONS_IN_REQUEST]
             known = {partition: self.ends[partition] for partition in partitions}
             for partition, error, offset in client.produce_to_each(TOPIC, partitions, self.records):
                 if not error and offset < known[partition]:
@@ -78,7 +81,9 @@ class Load:
     def wait_for_all(self):
         """Waits until each partition has taken another record. Returns the number of those that have not."""
         before = list(self.ends)
-        return until(0, lambda: sum(now == was for now, was in zip(self.ends, before, strict=True)), nodes.WHOLE_WITHIN_S)
+        return until(
+            0, lambda: sum(now == was for now, was in zip(self.ends, before, strict=True)), nodes.WHOLE_WITHIN_S
+        )
 
 
 def test_a_node_gets_in_sync_and_stays_so_while_all_partitions_get_records(cluster):
@@ -105,15 +110,18 @@ def test_a_node_gets_in_sync_and_stays_so_while_all_partitions_get_records(clust
             looks.append(cluster.lack() is None)
             time.sleep(0.2)
         rate = (sum(load.ends) - before) / (time.monotonic() - begun)
-        assert sum(looks) >= IN_SYNC_MIN * len(looks), \
+        assert sum(looks) >= IN_SYNC_MIN * len(looks), (
             f"in sync after {whole_s:.1f} s, and then in {sum(looks)} of {len(looks)} looks, at {rate:.0f} batches a second"
+        )
         assert load.wait_for_all() == 0, "idle partitions when the node leads again"
     assert not load.faults, some(load.faults)
 
 
 def test_a_follower_with_a_slow_disk_applies_its_entries_before_it_writes_more(testbed):
     slow = testbed.volume(1 << 30, limits=volumes.Limits(20_000_000, 3000))
-    with nodes.Cluster(testbed.binary, testbed.directory, 3, [slow], settings={"journal.bytes.max": "64MiB"}) as cluster:
+    with nodes.Cluster(
+        testbed.binary, testbed.directory, 3, [slow], settings={"journal.bytes.max": "64MiB"}
+    ) as cluster:
         follower, leader, _ = cluster.nodes
         cluster.run("topic", "create", TOPIC, "--partitions", 90)
         cluster.wait_until_whole()

@@ -1,4 +1,5 @@
 """Each of seven nodes shows the lag and the sizes that Kafka's tools compute, and names the part that it cannot see."""
+
 import collections
 import json
 import re
@@ -32,18 +33,34 @@ def test_each_of_seven_nodes_agrees_with_the_tools_of_kafka(testbed):
     sizes = sizes_by_kafka(tools)
     assert all(lags.values()) and all(sizes.values())
 
-    for name, expected in [("consumergroup_lag_sum", lags), ("consumergroup_lag", lags), ("topic_size_bytes", sizes),
-                           ("topic_records", records), ("topic_records_in_total", records)]:
-        assert until(expected, lambda name=name: summed(cluster.nodes, name)) == expected, f"the sum of {name} over all nodes"
+    for name, expected in [
+        ("consumergroup_lag_sum", lags),
+        ("consumergroup_lag", lags),
+        ("topic_size_bytes", sizes),
+        ("topic_records", records),
+        ("topic_records_in_total", records),
+    ]:
+        assert until(expected, lambda name=name: summed(cluster.nodes, name)) == expected, (
+            f"the sum of {name} over all nodes"
+        )
     for node in cluster.nodes:
         check_node(node, lags, sizes, written)
 
     first = cluster.nodes[0]
     expected = [(sum(lags.values()), [])]
-    assert until(expected, lambda: [(last["lag"], last["missing_nodes"]) for last in first.api("cluster/history")["samples"][-1:]], 60) == expected
+    assert (
+        until(
+            expected,
+            lambda: [(last["lag"], last["missing_nodes"]) for last in first.api("cluster/history")["samples"][-1:]],
+            60,
+        )
+        == expected
+    )
     assert first.api("groups/wide/history")["samples"][-1]["lag"] == lags["wide"]
 
-    assert sum("small-0" in summed([node], "topic_size_bytes") for node in cluster.nodes) == 1, "only the leader has a size"
+    assert sum("small-0" in summed([node], "topic_size_bytes") for node in cluster.nodes) == 1, (
+        "only the leader has a size"
+    )
 
     check_frozen_node(cluster, lags, sizes)
     check_lost_coordinator(cluster)
@@ -55,7 +72,9 @@ def test_rates_name_the_busiest_client_and_a_marker_has_no_age(testbed):
     cluster = testbed.cluster()
     node = cluster.nodes[0]
     cluster.run("topic", "create", "orders", "--partitions", 1)
-    producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap, "client.id": "shop", "transactional.id": "shop"})
+    producer = confluent_kafka.Producer(
+        {"bootstrap.servers": cluster.bootstrap, "client.id": "shop", "transactional.id": "shop"}
+    )
     producer.init_transactions()
     producer.begin_transaction()
     sent = []
@@ -66,11 +85,14 @@ def test_rates_name_the_busiest_client_and_a_marker_has_no_age(testbed):
         topic = max(node.api("cluster/topics")["topics"], key=lambda row: row["bytes_in_per_s"] or 0)
         client = node.api("cluster/clients")["clients"][0]
         return topic["topic"], client["client"], client["bytes_in_per_s"] >= 25_000
+
     assert until(("orders", "shop", True), busiest) == ("orders", "shop", True)
 
     producer.commit_transaction()
     kafka.Client(cluster.bootstrap).commit("billing", "orders", 0, sent[-1] + 1, "")
-    assert until([(1, 0)], lambda: [(row["lag"], row["lag_seconds"]) for row in node.api("cluster/groups")["groups"]]) == [(1, 0)]
+    assert until(
+        [(1, 0)], lambda: [(row["lag"], row["lag_seconds"]) for row in node.api("cluster/groups")["groups"]]
+    ) == [(1, 0)]
 
 
 def test_the_lag_is_a_lower_bound_while_a_member_has_partitions_without_an_offset(testbed):
@@ -83,6 +105,7 @@ def test_the_lag_is_a_lower_bound_while_a_member_has_partitions_without_an_offse
     def uncommitted():
         consumer.poll(0.1)
         return [row["uncommitted_partitions"] for row in cluster.nodes[0].api("cluster/groups")["groups"]]
+
     assert until([2], uncommitted, 30) == [2]
     assert "at least 0" in cluster.nodes[0].ask("lag", within_s=30)[1]
     consumer.close()
@@ -96,7 +119,11 @@ def fill(cluster, written):
     client, counts = kafka.Client(cluster.bootstrap), {}
     for count, (topic, (partitions, _)) in enumerate(TOPICS.items(), 10):
         for times in ([written - AGE_S], [written] * count):
-            records = [{"value": b"x" * 100, "partition": index, "timestamp": int(at * 1000)} for index in range(partitions) for at in times]
+            records = [
+                {"value": b"x" * 100, "partition": index, "timestamp": int(at * 1000)}
+                for index in range(partitions)
+                for at in times
+            ]
             assert not client.produce(topic, records)
         for index in range(partitions):
             client.commit(topic, topic, index, 1, "")
@@ -107,16 +134,21 @@ def fill(cluster, written):
 def sizes_by_kafka(tools):
     """Returns the size of one copy of each topic, from `kafka-log-dirs`."""
     printed = tools.tool("org.apache.kafka.tools.LogDirsCommand", "--bootstrap-server", "BOOTSTRAP", "--describe")
-    brokers = json.loads(printed[printed.index("{"):])["brokers"]
+    brokers = json.loads(printed[printed.index("{") :])["brokers"]
     sizes = {row["partition"]: row["size"] for broker in brokers for row in broker["logDirs"][0]["partitions"]}
-    return {topic: sum(sizes[f"{topic}-{index}"] for index in range(partitions)) for topic, (partitions, _) in TOPICS.items()}
+    return {
+        topic: sum(sizes[f"{topic}-{index}"] for index in range(partitions))
+        for topic, (partitions, _) in TOPICS.items()
+    }
 
 
 def summed(nodes, metric):
     """Returns the sums of a metric by its first label."""
     sums = collections.Counter()
     for node in nodes:
-        for name, value in re.findall(rf'^ouzel_{metric}{{\w+="([^"]+)".*}} (\S+)$', node.get("/metrics")[1], re.MULTILINE):
+        for name, value in re.findall(
+            rf'^ouzel_{metric}{{\w+="([^"]+)".*}} (\S+)$', node.get("/metrics")[1], re.MULTILINE
+        ):
             sums[name] += float(value)
     return {name: value for name, value in sums.items() if name in TOPICS}
 
@@ -132,7 +164,12 @@ def check_node(node, lags, sizes, written):
     assert sum(row["bytes"] for row in node.api("topics/wide")["partitions"]) == sizes["wide"]
 
     def wrong_ages():
-        return [age for age in column(node, "group", "lag_seconds").values() if age is None or abs(time.time() - written - age) > 5]
+        return [
+            age
+            for age in column(node, "group", "lag_seconds").values()
+            if age is None or abs(time.time() - written - age) > 5
+        ]
+
     assert until([], wrong_ages) == []
     code, printed = node.ask("lag", within_s=30)
     assert code == 0 and re.search(rf"wide +Empty +0 +{lags['wide']} +1h", printed), printed

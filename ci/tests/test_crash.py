@@ -1,4 +1,5 @@
 """Kills a loaded broker with -9 at random moments, restarts it with 4, 1 and 3 shards, and reads everything back."""
+
 import pytest
 
 from harness import logins, verify

@@ -4,6 +4,7 @@ A section of the page has the name of a file, its text, and commands. The last c
 address of the test's broker. The other commands install a client; the suite uses the one in the cache, and
 checks that the page names its version. The program in Rust must be the example `first` of the client.
 """
+
 import os
 import re
 import shlex
@@ -18,7 +19,9 @@ from harness.results import WITHIN_S
 pytestmark = pytest.mark.xdist_group("first-program")
 
 PAGE = "getting-started/first-program.md"
-SECTION = re.compile(r"^## (\w+)\n(?:(?!^## ).)*?^`([\w./]+)`:\n\n```\w+\n(.*?)^```\n\n```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
+SECTION = re.compile(
+    r"^## (\w+)\n(?:(?!^## ).)*?^`([\w./]+)`:\n\n```\w+\n(.*?)^```\n\n```sh\n(.*?)^```", re.MULTILINE | re.DOTALL
+)
 
 
 class Example:
@@ -38,8 +41,15 @@ class Example:
 
     def run(self, address):
         """Returns the lines of the output."""
-        done = subprocess.run([*self.words, address], cwd=self.directory, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                              timeout=install.INSTALL_S_MAX + WITHIN_S, env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
+        done = subprocess.run(
+            [*self.words, address],
+            cwd=self.directory,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=install.INSTALL_S_MAX + WITHIN_S,
+            env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""},
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout.splitlines()
 
@@ -71,7 +81,9 @@ def javascript(example, testbed):
 
 def rust(example, testbed):
     source = install.contents(os.path.join(command.ROOT, "client", "examples", "first.rs"))
-    assert source.partition("\n\n")[2] == example.text, f"docs/{PAGE} differs from client/examples/first.rs below its first comment"
+    assert source.partition("\n\n")[2] == example.text, (
+        f"docs/{PAGE} differs from client/examples/first.rs below its first comment"
+    )
     example.words = [testbed.example("ouzel-client", "first")]
 
 

@@ -1,4 +1,5 @@
 """Proves the soak's `leaks` check on a real broker: it must find a planted leak, and nothing without it."""
+
 import pytest
 
 from harness import wire

@@ -1,6 +1,7 @@
 """Checks that a topic keeps and deletes the right records while clients produce and consume. Uses ouzel's command line,
 confluent-kafka and Kafka's own tools, with a real broker.
 """
+
 import contextlib
 import json
 import subprocess
@@ -25,7 +26,9 @@ def broker(module_testbed):
     started = module_testbed.ouzel(shards=2, settings={"log.retention.check.interval.ms": 100})
     yield started
 
-    done = subprocess.run([started.binary, "inspect", "--verify", started.data], capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        [started.binary, "inspect", "--verify", started.data], capture_output=True, text=True, timeout=60
+    )
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
 
 
@@ -74,7 +77,9 @@ def test_retention_by_age_follows_the_setting_of_the_topic_or_else_of_the_cluste
 @pytest.mark.parametrize("entity", [["--entity-default"], ["--entity-name", 0]])
 def test_a_broker_setting_without_effect_reads_back_until_it_is_deleted(tools, entity):
     brokers = ("--entity-type", "brokers", *entity)
-    kafka_configs(tools, *brokers, "--alter", "--add-config", "num.io.threads=16,log.cleaner.io.buffer.load.factor=0.75")
+    kafka_configs(
+        tools, *brokers, "--alter", "--add-config", "num.io.threads=16,log.cleaner.io.buffer.load.factor=0.75"
+    )
     described = kafka_configs(tools, *brokers, "--describe")
     assert "num.io.threads=16" in described and "log.cleaner.io.buffer.load.factor=0.75" in described
 
@@ -108,7 +113,12 @@ def test_deleting_records_moves_the_first_offset_but_not_of_a_new_partition_or_t
 
 def test_compaction_keeps_the_latest_record_of_each_key(broker, client, tools):
     keys = ("bread", "milk", "salt")
-    configs = ("cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.1", "delete.retention.ms=1000")
+    configs = (
+        "cleanup.policy=compact",
+        "segment.bytes=1048576",
+        "min.cleanable.dirty.ratio=0.1",
+        "delete.retention.ms=1000",
+    )
     tools.topics("--create", "--topic", "prices", *config_flags(*configs))
     assert produce(client, "prices", 1, b"x") == ["INVALID_RECORD"]
 
@@ -174,7 +184,10 @@ def produce(client, topic, count, value=VALUE, partition=0, keys=(None,)):
 
 def read(client, topic):
     """Returns the offset, key and value length of all records."""
-    return [(message.offset(), message.key().decode(), message.value() and len(message.value())) for message in client.messages(topic)[0]]
+    return [
+        (message.offset(), message.key().decode(), message.value() and len(message.value()))
+        for message in client.messages(topic)[0]
+    ]
 
 
 def first_read(client, topic, reset):
@@ -188,6 +201,7 @@ def first_read(client, topic, reset):
 
 def shrinks_below(broker, topic, limit_bytes):
     """Returns whether the only partition of a topic becomes smaller than the limit."""
+
     def size_bytes():
         return json.loads(broker.run("topic", "describe", topic, "--json"))["partitions"][0]["bytes"]
 

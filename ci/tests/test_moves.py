@@ -2,6 +2,7 @@
 
 The figures need `--long --profile release -s`. docs/reference/benchmarks.md has results.
 """
+
 import contextlib
 import functools
 import itertools
@@ -160,8 +161,20 @@ def test_the_time_until_a_fourth_node_has_its_share_of_many_partitions(testbed, 
     cluster.wait_for_preferred_leaders()
     for topic in topics:
         # Without a rate, the first connection would send all records.
-        bench(cluster, topic, "--rate", count, "--seconds", 3, "--record-bytes", 100, "--batch-bytes", 100,
-              "--batches-per-request", 10)
+        bench(
+            cluster,
+            topic,
+            "--rate",
+            count,
+            "--seconds",
+            3,
+            "--record-bytes",
+            100,
+            "--batch-bytes",
+            100,
+            "--batches-per-request",
+            10,
+        )
         empty = until(0, functools.partial(empty_count, cluster, topic))
         assert not empty, f"{empty} partitions of {topic} have no record"
     began = time.monotonic()

@@ -1,4 +1,5 @@
 """A single node is restored from a copy of its data directory."""
+
 import glob
 import json
 import os
@@ -47,7 +48,9 @@ def test_a_backup_that_is_copied_over_the_directory_stops_the_start_and_deletes_
 
     journals = os.path.join(node.data, "journals")
     newest = os.path.join(journals, max(os.listdir(journals)))
-    assert "only in the newer journal" in subprocess.check_output([node.binary, "inspect", "--records", newest], text=True)
+    assert "only in the newer journal" in subprocess.check_output(
+        [node.binary, "inspect", "--records", newest], text=True
+    )
 
 
 def test_the_segments_and_the_journal_together_have_every_record(node):
@@ -59,7 +62,9 @@ def test_the_segments_and_the_journal_together_have_every_record(node):
     node.stop()
 
     folders = glob.glob(f"{node.data}/partitions/*") + glob.glob(f"{node.data}/journals/*")
-    printed = "".join(subprocess.check_output([node.binary, "inspect", "--records", path], text=True) for path in folders)
+    printed = "".join(
+        subprocess.check_output([node.binary, "inspect", "--records", path], text=True) for path in folders
+    )
     assert {json.loads(line)["offset"] for line in printed.splitlines()} == set(range(2000))
 
 

@@ -1,4 +1,5 @@
 """Our tools ask before a setting deletes records. Every change is tried with every tool that can make it."""
+
 import json
 import os
 import pty
@@ -34,7 +35,12 @@ CHANGES = {
     "default time": ({}, {}, {"log.retention.ms": "30"}, ALL),
     "default size": ({}, {}, {"log.retention.bytes": "1"}, ALL),
     "default policy": ({}, {}, {"log.cleanup.policy": "compact"}, ALL),
-    "default under own policy": ({"log.cleanup.policy": "compact"}, {"cleanup.policy": "delete"}, {"log.retention.ms": "1d"}, OLD),
+    "default under own policy": (
+        {"log.cleanup.policy": "compact"},
+        {"cleanup.policy": "delete"},
+        {"log.retention.ms": "1d"},
+        OLD,
+    ),
     "longer time": ({}, {}, {"retention.ms": "30d"}, None),
     "nothing that old": ({}, {}, {"retention.ms": "3d"}, None),
     "nothing that large": ({}, {}, {"retention.bytes": "1MiB"}, None),
@@ -137,8 +143,11 @@ def test_yes_and_scripts_go_ahead_with_a_warning(broker):
 
 def test_an_invalid_change_fails_without_a_question(broker):
     fill(broker, "orders")
-    for topic, change in [("orders", {"retention.ms": "30", "no.such": "1"}), ("absent", {"retention.ms": "30"}),
-                          (None, {"log.retention.hours": "1"})]:
+    for topic, change in [
+        ("orders", {"retention.ms": "30", "no.such": "1"}),
+        ("absent", {"retention.ms": "30"}),
+        (None, {"log.retention.hours": "1"}),
+    ]:
         assert QUESTION not in on_terminal(broker, commands(topic, change)[0], "y", status=1)
 
 
@@ -151,7 +160,9 @@ def test_a_cluster_counts_the_records_of_all_leaders_and_asks_if_one_is_down(tes
     assert ALL in on_terminal(first, ["cluster", "config", "log.retention.ms=30"], "n", status=1)
 
     cluster.nodes[2].kill()
-    assert "orders could not be checked" in on_terminal(first, ["cluster", "config", "log.retention.ms=1d"], "n", status=1)
+    assert "orders could not be checked" in on_terminal(
+        first, ["cluster", "config", "log.retention.ms=1d"], "n", status=1
+    )
 
 
 def test_a_user_who_may_not_see_a_topic_is_warned_without_its_name(testbed):
@@ -164,17 +175,31 @@ def test_a_user_who_may_not_see_a_topic_is_warned_without_its_name(testbed):
     hidden = "1 topic that you are not allowed to describe may lose records"
 
     headers = {**CHANGE_HEADERS, **basic("tuner", password_of("tuner"))}
-    status, body, _ = node.http("PATCH", "/api/v1/configuration", headers, json.dumps({"configs": {"log.retention.ms": "30"}}))
+    status, body, _ = node.http(
+        "PATCH", "/api/v1/configuration", headers, json.dumps({"configs": {"log.retention.ms": "30"}})
+    )
     assert status == 409 and hidden in body and "salaries" not in body, body
-    for words in (["cluster", "config", "log.retention.ms=3d"], ["topic", "alter", "salaries", "--config", "retention.ms=30"]):
+    for words in (
+        ["cluster", "config", "log.retention.ms=3d"],
+        ["topic", "alter", "salaries", "--config", "retention.ms=30"],
+    ):
         done = node.command_line(*words, login=deployment.login("tuner"))
         assert done.returncode == 0 and hidden in done.stderr, done.stderr
 
 
-@pytest.mark.parametrize("line", [
-    "cluster config log.retention.ms=30", "topic create new --config retention.ms=30", "topic alter orders --config retention.ms=30",
-    "topic describe short", "queue create mail --retention 30", "queue create short", "queue create mail --backoff 30",
-    "group alter workers --config ouzel.share.delay.ms=30"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "cluster config log.retention.ms=30",
+        "topic create new --config retention.ms=30",
+        "topic alter orders --config retention.ms=30",
+        "topic describe short",
+        "queue create mail --retention 30",
+        "queue create short",
+        "queue create mail --backoff 30",
+        "group alter workers --config ouzel.share.delay.ms=30",
+    ],
+)
 def test_a_duration_is_echoed_with_its_unit(broker, line):
     broker.run("topic", "create", "orders")
     broker.run("topic", "create", "short", "--config", "retention.ms=30")
@@ -184,7 +209,10 @@ def test_a_duration_is_echoed_with_its_unit(broker, line):
 def fill(broker, topic, own=None):
     broker.run("topic", "create", topic, "--partitions", 1, *(f"--config={pair}" for pair in pairs(own or {})))
     now_ms = int(time.time() * 1000)
-    records = [{"key": str(number), "value": "x" * 50, "timestamp": now_ms - (number < 10) * 2 * DAY_MS} for number in range(15)]
+    records = [
+        {"key": str(number), "value": "x" * 50, "timestamp": now_ms - (number < 10) * 2 * DAY_MS}
+        for number in range(15)
+    ]
     broker.run("produce", topic, "--format", "json", lines="".join(json.dumps(record) + "\n" for record in records))
 
 
@@ -198,7 +226,11 @@ def pairs(change):
 
 def commands(topic, change):
     """Returns ouzel's own command for a change of a topic or of the cluster, and that of `kafka-configs`."""
-    own = ["topic", "alter", topic, *(f"--config={pair}" for pair in pairs(change))] if topic else ["cluster", "config", *pairs(change)]
+    own = (
+        ["topic", "alter", topic, *(f"--config={pair}" for pair in pairs(change))]
+        if topic
+        else ["cluster", "config", *pairs(change)]
+    )
     entity = ["--topic", topic] if topic else ["--broker-defaults"]
     flags = [f"--add-config={key}={value}" if value else f"--delete-config={key}" for key, value in change.items()]
     return [own, ["kafka-tool", "kafka-configs", "--alter", *entity, *flags]]
@@ -208,8 +240,13 @@ def on_terminal(broker, words, answer, status):
     """Runs a command that only knows the Kafka port, with the answer already typed. Returns its stderr."""
     keyboard, terminal = pty.openpty()
     os.write(keyboard, f"{answer}\n".encode())
-    done = subprocess.run([broker.binary, *words, "-b", broker.bootstrap], stdin=terminal, stdout=subprocess.DEVNULL, stderr=terminal,
-                          timeout=COMMAND_WITHIN_S)
+    done = subprocess.run(
+        [broker.binary, *words, "-b", broker.bootstrap],
+        stdin=terminal,
+        stdout=subprocess.DEVNULL,
+        stderr=terminal,
+        timeout=COMMAND_WITHIN_S,
+    )
     os.write(terminal, b"\0")
     shown = b""
     while not shown.endswith(b"\0"):
@@ -221,14 +258,22 @@ def on_terminal(broker, words, answer, status):
 
 
 def in_script(broker, words):
-    return subprocess.run([broker.binary, *words, "-b", broker.bootstrap], stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                          check=True, timeout=COMMAND_WITHIN_S)
+    return subprocess.run(
+        [broker.binary, *words, "-b", broker.bootstrap],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=COMMAND_WITHIN_S,
+    )
 
 
 def patch(broker, topic, change, **more):
     """Makes a change as the console does. Returns the status and the body of the response."""
     url = f"http://{broker.admin}/api/v1/{f'topics/{topic}' if topic else 'configuration'}"
-    request = urllib.request.Request(url, json.dumps({"configs": change, **more}).encode(), CHANGE_HEADERS, method="PATCH")
+    request = urllib.request.Request(
+        url, json.dumps({"configs": change, **more}).encode(), CHANGE_HEADERS, method="PATCH"
+    )
     try:
         with urllib.request.urlopen(request, timeout=COMMAND_WITHIN_S) as response:
             return response.status, response.read().decode()

@@ -5,6 +5,7 @@ both sides of a ratio. Bars that share a sample share their rounds.
 Uses cores 0 (broker, fio) and 1 (generator). Needs about 15 GB of disk. Installs fio and librdkafka (apt-get) and Apache
 Kafka (Maven) where they are missing, and the stock clients (PyPI, Go modules) for the bars that use them.
 """
+
 import contextlib
 import doctest
 import json
@@ -44,7 +45,10 @@ def main():
             take(sides, dict.fromkeys(name for bar in group for name in bar.samples), args.rounds)
             for bar in group:
                 verdict, *older = (judge(bar, taken) for _, taken in sides)
-                for row in [(bar.name, bar.required, verdict.word, verdict.measured), *((bar.name, "before", "", old.measured) for old in older)]:
+                for row in [
+                    (bar.name, bar.required, verdict.word, verdict.measured),
+                    *((bar.name, "before", "", old.measured) for old in older),
+                ]:
                     rows.append(dict(zip(HEADER, row)))
                     print(LINE.format(*row), file=output)
     if args.json:
@@ -54,11 +58,21 @@ def main():
 
 def arguments():
     parser = measuring.parser("bench/bars", __doc__)
-    names = {"action": "extend", "default": [], "type": measuring.names_of([bar.name for bar in bars.BARS]), "metavar": "NAME,..."}
+    names = {
+        "action": "extend",
+        "default": [],
+        "type": measuring.names_of([bar.name for bar in bars.BARS]),
+        "metavar": "NAME,...",
+    }
     parser.add_argument("--only", **names, help="only these bars")
     parser.add_argument("--skip", **names, help="leave out these bars")
     parser.add_argument("--list", action="store_true", help="name the bars")
-    parser.add_argument("--before", type=os.path.abspath, metavar="OUZEL", help="take each sample with this older binary too, and print both")
+    parser.add_argument(
+        "--before",
+        type=os.path.abspath,
+        metavar="OUZEL",
+        help="take each sample with this older binary too, and print both",
+    )
     return parser.parse_args()
 
 
@@ -79,7 +93,7 @@ def take(sides, names, rounds):
     for number in range(rounds):
         for name in names:
             started = time.monotonic()
-            for fixtures, taken in sides[::-1 if number % 2 else 1]:
+            for fixtures, taken in sides[:: -1 if number % 2 else 1]:
                 # After a failure, further rounds cannot save the bar.
                 has_failed = number and isinstance(taken[number - 1][name], Missing)
                 taken[number][name] = taken[number - 1][name] if has_failed else sample(name, fixtures)

@@ -1,4 +1,5 @@
 """The sample of a backfill, and its effect on a light load."""
+
 import contextlib
 import signal
 import time
@@ -11,8 +12,13 @@ from benchmarks.measuring import GENERATOR_CORE, Missing, Serve, drop_pages
 
 @contextlib.contextmanager
 def old_records(machine):
-    with machine.new_directory(5) as directory, Serve(machine, directory, {"memory.bytes.max": "64MiB"} if machine.is_quick else {}) as broker:
-        broker.bench("produce", "--topic", "old", "--partitions", 4, "--records", 200_000 if machine.is_quick else 3_000_000)
+    with (
+        machine.new_directory(5) as directory,
+        Serve(machine, directory, {"memory.bytes.max": "64MiB"} if machine.is_quick else {}) as broker,
+    ):
+        broker.bench(
+            "produce", "--topic", "old", "--partitions", 4, "--records", 200_000 if machine.is_quick else 3_000_000
+        )
         broker.run("topic", "create", "tail", "--partitions", 4)
         machine.settle(broker)
         yield broker

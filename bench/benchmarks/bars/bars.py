@@ -18,6 +18,7 @@ MEMORY_LOADS = ("producers", "idle connections", "unfinished requests", "slow re
 @dataclass
 class Verdict:
     """A word (`holds`, `falls short`, `void` or `not measured`) and the measured figures."""
+
     word: str
     measured: str
 
@@ -25,6 +26,7 @@ class Verdict:
 @dataclass
 class Bar:
     """A line of the table."""
+
     name: str
     required: str
     samples: tuple
@@ -55,7 +57,9 @@ def verdict(is_met, measured):
 def on_steady_disk(found, fio_rounds):
     """Voids a verdict if the disk's own rounds differ too much."""
     factor = spread([fio["mb_per_s"] for fio in fio_rounds])
-    return Verdict("void" if factor > REFERENCE_SPREAD_MAX else found.word, f"{found.measured}, disk spread {factor:.2f} x")
+    return Verdict(
+        "void" if factor > REFERENCE_SPREAD_MAX else found.word, f"{found.measured}, disk spread {factor:.2f} x"
+    )
 
 
 def on_steady_reference(found, *references):
@@ -78,16 +82,20 @@ def peer_bar(name, load, peer, bound, key="mb_per_s"):
         if mib := taken[0]["ouzel"].get("stored_mib"):
             text += f", {mib} MiB of records, {servers.MEMORY_MIB} MiB of memory"
         if limited := client_bound(taken):
-            text += f", client-bound: {' and '.join(limited)}, {ratio_to(taken, 'Kafka', 'cpu_s_per_gb'):.2f} x Kafka's CPU"
+            text += (
+                f", client-bound: {' and '.join(limited)}, {ratio_to(taken, 'Kafka', 'cpu_s_per_gb'):.2f} x Kafka's CPU"
+            )
         is_met = ratio >= bound if is_rate else ratio <= bound
         # A generator that holds the peer back must not win the bar for ouzel.
         found = Verdict("void", text) if is_met and peer in limited else verdict(is_met, text)
         return on_steady_disk(found, [samples["fio"] for samples in taken])
+
     return Bar(name, f"{'>=' if is_rate else '<='} {bound} x {peer}", (load,), judge)
 
 
 def suite_bar(name, bound):
     """Returns a bar on a workload of `ouzel bench`, in which ouzel must be `bound` times as fast as Kafka."""
+
     def judge(rounds):
         taken = [samples[name] for samples in rounds]
         speedup = median(taken, lambda s: s["ratios"][0]["speedup"])
@@ -97,8 +105,13 @@ def suite_bar(name, bound):
         def flaws(sample):
             # A slow generator or a cold broker only understates that side, so it cannot explain every verdict.
             excused = "ouzel" if speedup >= bound else "Kafka"
-            return [f"{side['target']} {flaw['cause']}" for side in sample["summaries"] for flaw in side["invalid"]
-                    if side["target"] != excused or flaw["cause"] not in ("generator-bound", "warming-up")]
+            return [
+                f"{side['target']} {flaw['cause']}"
+                for side in sample["summaries"]
+                for flaw in side["invalid"]
+                if side["target"] != excused or flaw["cause"] not in ("generator-bound", "warming-up")
+            ]
+
         invalid = [found for found in map(flaws, taken) if found]
         if 2 * len(invalid) >= len(taken):
             return Verdict("void", f"{text}, {', '.join(invalid[0])}")
@@ -107,6 +120,7 @@ def suite_bar(name, bound):
         if factor > REFERENCE_SPREAD_MAX:
             return Verdict("void", f"{text}, Kafka's spread {factor:.2f} x")
         return verdict(speedup >= bound, text)
+
     return Bar(name, f">= {bound} x as fast as Kafka", (name,), judge)
 
 
@@ -148,11 +162,14 @@ def judge_backfill(rounds):
 
 def judge_fairness(rounds):
     """Compares the least-served partition with an equal share, for the clients that Kafka treats evenly."""
+
     def share(records):
         return min(records) * len(records) / max(sum(records), 1)
 
-    own, other = ({client: median(rounds, lambda s: share(s["fairness"][side][client])) for client in consumers.CLIENTS}
-                  for side in ("ouzel", "Kafka"))
+    own, other = (
+        {client: median(rounds, lambda s: share(s["fairness"][side][client])) for client in consumers.CLIENTS}
+        for side in ("ouzel", "Kafka")
+    )
     text = ", ".join(f"{client} {own[client]:.2f} (Kafka {other[client]:.2f})" for client in own)
     judged = [own[client] for client in own if other[client] >= 0.5]
     return verdict(min(judged) >= 0.5, text) if judged else Verdict("void", text)
@@ -160,9 +177,11 @@ def judge_fairness(rounds):
 
 def neighbours_bar(name):
     """Returns a bar on slow readers. Kafka is judged by the same rule, but only for comparison."""
+
     def judge(rounds):
         own, other = (judge_neighbours([samples[name][side] for samples in rounds]) for side in ("ouzel", "Kafka"))
         return Verdict(own.word, f"{own.measured}; Kafka {other.word}: {other.measured}")
+
     return Bar(name, "0 closed, >= 0.7 x, p99 2 x or +5 ms", (name,), judge)
 
 
@@ -170,17 +189,27 @@ def judge_neighbours(taken):
     closed = sum(sample["closed"] for sample in taken)
     # A broker must not hold the bar by starving the slow readers.
     served = median(taken, lambda s: s["slow_bytes_per_s"])
-    kept = {client: median(taken, lambda s: s["mb_per_s"]["subject"][client] / s["mb_per_s"]["reference"][client])
-            for client in consumers.FAST_CLIENTS}
+    kept = {
+        client: median(taken, lambda s: s["mb_per_s"]["subject"][client] / s["mb_per_s"]["reference"][client])
+        for client in consumers.FAST_CLIENTS
+    }
     client = min(kept, key=kept.get)
     alone = [sample["mb_per_s"]["reference"][client] for sample in taken]
-    beside_ms, alone_ms = (slices.percentile([latencies for sample in taken for latencies in sample[side]]) / 1000
-                           for side in ("subject", "reference"))
+    beside_ms, alone_ms = (
+        slices.percentile([latencies for sample in taken for latencies in sample[side]]) / 1000
+        for side in ("subject", "reference")
+    )
 
-    is_met = (not closed and served >= 0.7 * consumers.SLOW_BYTES_PER_S and kept[client] >= 0.7
-              and beside_ms <= max(2 * alone_ms, alone_ms + 5))
-    text = (f"{closed} closed at {served / 1000:.0f} KB/s, {client} {kept[client]:.2f} x "
-            f"{statistics.median(alone):.0f} MB/s, p99 {beside_ms:.1f} ms ({alone_ms:.1f} alone)")
+    is_met = (
+        not closed
+        and served >= 0.7 * consumers.SLOW_BYTES_PER_S
+        and kept[client] >= 0.7
+        and beside_ms <= max(2 * alone_ms, alone_ms + 5)
+    )
+    text = (
+        f"{closed} closed at {served / 1000:.0f} KB/s, {client} {kept[client]:.2f} x "
+        f"{statistics.median(alone):.0f} MB/s, p99 {beside_ms:.1f} ms ({alone_ms:.1f} alone)"
+    )
     return on_steady_reference(verdict(is_met, text), alone)
 
 
@@ -188,15 +217,18 @@ def judge_distance(rounds):
     taken = [samples["distance"] for samples in rounds]
     ratios = {client: median(taken, lambda s: s["ouzel"][client] / s["Kafka"][client]) for client in consumers.CLIENTS}
     kafka = {client: [sample["Kafka"][client] for sample in taken] for client in ratios}
-    text = ", ".join(f"{client} {ratio:.2f} x {statistics.median(kafka[client]):.0f} MB/s"
-                     for client, ratio in ratios.items())
+    text = ", ".join(
+        f"{client} {ratio:.2f} x {statistics.median(kafka[client]):.0f} MB/s" for client, ratio in ratios.items()
+    )
     return on_steady_reference(verdict(min(ratios.values()) >= 0.6, text), *kafka.values())
 
 
 def judge_start(rounds):
     empty, idle = (median(rounds, lambda s, at=at: s["empty-broker"][at]) for at in ("ready_s", "idle_cpu"))
     killed = median(rounds, lambda s: s["restart"]["ready_s"])
-    return verdict(empty < 1 and killed < 3 and idle < 0.005, f"{empty:.2f} s empty, {killed:.2f} s after a kill, {idle:.2%} idle")
+    return verdict(
+        empty < 1 and killed < 3 and idle < 0.005, f"{empty:.2f} s empty, {killed:.2f} s after a kill, {idle:.2%} idle"
+    )
 
 
 def judge_memory(rounds):
@@ -210,13 +242,20 @@ def judge_memory(rounds):
 def judge_crowd(rounds):
     ratio = median(rounds, lambda s: s["crowd-100000"]["cpu_s_per_record"] / s["crowd-10000"]["cpu_s_per_record"])
     rss = max(s["crowd-100000"]["rss"] for s in rounds)
-    return verdict(ratio <= 1.5 and rss <= 512 * 2**20, f"{ratio:.2f} x the CPU for each record, {rss / 2**20:.0f} MiB at most")
+    return verdict(
+        ratio <= 1.5 and rss <= 512 * 2**20, f"{ratio:.2f} x the CPU for each record, {rss / 2**20:.0f} MiB at most"
+    )
 
 
 def judge_volume_writes(rounds):
-    one, many = ({key: median(rounds, lambda s, name=name, key=key: s[name][key]) for key in ("writes_per_s", "p99_us")}
-                 for name in ("volume-1", "volume-16"))
-    text = "; ".join(f"{name}: {side['writes_per_s']:.0f}, p99 {side['p99_us'] / 1000:.1f} ms" for name, side in (("1 shard", one), ("16", many)))
+    one, many = (
+        {key: median(rounds, lambda s, name=name, key=key: s[name][key]) for key in ("writes_per_s", "p99_us")}
+        for name in ("volume-1", "volume-16")
+    )
+    text = "; ".join(
+        f"{name}: {side['writes_per_s']:.0f}, p99 {side['p99_us'] / 1000:.1f} ms"
+        for name, side in (("1 shard", one), ("16", many))
+    )
     return verdict(max(one["writes_per_s"], many["writes_per_s"]) <= 2700, text)
 
 
@@ -240,28 +279,46 @@ def judge_tls(rounds):
 
 def judge_cluster_latency(rounds):
     """Does not judge the p99: with three nodes on two cores, it is that of the host's scheduler."""
-    (three, three_p99), (one, one_p99) = ([slices.percentile(side, percent) / 1000 for percent in (50, 99)]
-                                          for side in sides_of(rounds, "cluster-latency"))
-    return verdict(three <= 3 * one, f"{three / one:.2f} ({three:.2f} of {one:.2f} ms; p99 {three_p99:.2f} of {one_p99:.2f} ms)")
+    (three, three_p99), (one, one_p99) = (
+        [slices.percentile(side, percent) / 1000 for percent in (50, 99)]
+        for side in sides_of(rounds, "cluster-latency")
+    )
+    return verdict(
+        three <= 3 * one, f"{three / one:.2f} ({three:.2f} of {one:.2f} ms; p99 {three_p99:.2f} of {one_p99:.2f} ms)"
+    )
 
 
 def judge_early_acks(rounds):
     ratio = median(rounds, lambda s: s["early-acks"]["replicated"] / s["early-acks"]["disk"])
     early, default = (median(rounds, lambda s, at=at: s["early-acks"][at]) / 1000 for at in ("replicated", "disk"))
-    return verdict(ratio <= 0.25, f"{ratio:.2f} ({early:.2f} of {default:.2f} ms, with fsyncs of {cluster.FLUSH_MS} ms)")
+    return verdict(
+        ratio <= 0.25, f"{ratio:.2f} ({early:.2f} of {default:.2f} ms, with fsyncs of {cluster.FLUSH_MS} ms)"
+    )
 
 
 def judge_cluster_partitions(rounds):
-    idle, seconds, count = (median(rounds, lambda s, at=at: s["three-nodes-partitions"][at]) for at in ("idle_cpu", "fail_over_s", "partitions"))
-    return verdict(idle < 0.03 and seconds < 2.0, f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s")
+    idle, seconds, count = (
+        median(rounds, lambda s, at=at: s["three-nodes-partitions"][at])
+        for at in ("idle_cpu", "fail_over_s", "partitions")
+    )
+    return verdict(
+        idle < 0.03 and seconds < 2.0,
+        f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s",
+    )
 
 
 def judge_cluster_catch_up(rounds):
     """The producer must keep a quarter of the rate that it had during the outage."""
-    seconds, missed, rate = (median(rounds, lambda s, at=at: s["three-nodes-catch-up"][at]) for at in ("seconds", "missed_mb", "mb_per_s"))
-    took = f"in sync after {seconds:.1f} s" if seconds < cluster.CATCH_UP_S_MAX else f"not in sync after {seconds:.0f} s"
+    seconds, missed, rate = (
+        median(rounds, lambda s, at=at: s["three-nodes-catch-up"][at]) for at in ("seconds", "missed_mb", "mb_per_s")
+    )
+    took = (
+        f"in sync after {seconds:.1f} s" if seconds < cluster.CATCH_UP_S_MAX else f"not in sync after {seconds:.0f} s"
+    )
     is_met = seconds <= 4 * cluster.OUTAGE_S and rate >= missed / cluster.OUTAGE_S / 4
-    return verdict(is_met, f"{took}; it missed {missed:.0f} MB in {cluster.OUTAGE_S} s, and the producer then sent {rate:.0f} MB/s")
+    return verdict(
+        is_met, f"{took}; it missed {missed:.0f} MB in {cluster.OUTAGE_S} s, and the producer then sent {rate:.0f} MB/s"
+    )
 
 
 # Neighbours share their fixture.

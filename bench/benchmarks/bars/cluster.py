@@ -28,7 +28,10 @@ FLUSH_MS = 2
 def started(machine, count, partitions, settings=vdisk.SETTINGS):
     """Starts `count` nodes, with a topic that has a replica on each. Topics with one replica bypass replication."""
     try:
-        with machine.new_directory() as directory, nodes.Cluster(machine.binary, directory, count, settings=settings) as cluster:
+        with (
+            machine.new_directory() as directory,
+            nodes.Cluster(machine.binary, directory, count, settings=settings) as cluster,
+        ):
             cluster.run("topic", "create", TOPIC, "--partitions", partitions)
             cluster.wait_until_whole()
             yield cluster
@@ -44,7 +47,16 @@ def produce(machine, cluster, *words):
 
 
 def warm_up(machine, cluster):
-    produce(machine, cluster, "--batch-bytes", "64KiB", "--in-flight", 9, "--records", 4096 if machine.is_quick else WARM_UP_RECORDS)
+    produce(
+        machine,
+        cluster,
+        "--batch-bytes",
+        "64KiB",
+        "--in-flight",
+        9,
+        "--records",
+        4096 if machine.is_quick else WARM_UP_RECORDS,
+    )
 
 
 def cpu_during(cluster, work):
@@ -68,12 +80,17 @@ def one_and_three(machine):
 @on(one_and_three)
 def latency(machine, clusters):
     """Sends 1,000 requests a second to both in turns. A turn ends when its nodes have stopped writing."""
+
     def probe_of(cluster):
         leaders = cluster.nodes[0].leaders(TOPIC)
-        return Probe(TOPIC, 1000, 1, "ack", *(cluster.node(leaders[partition]).bootstrap for partition in sorted(leaders)))
+        return Probe(
+            TOPIC, 1000, 1, "ack", *(cluster.node(leaders[partition]).bootstrap for partition in sorted(leaders))
+        )
 
     with probe_of(clusters[0]) as one, probe_of(clusters[1]) as three:
-        for side, probe, cluster in [("reference", one, clusters[0]), ("subject", three, clusters[1])] * 2 * machine.seconds:
+        for side, probe, cluster in (
+            [("reference", one, clusters[0]), ("subject", three, clusters[1])] * 2 * machine.seconds
+        ):
             with probe.sending(0.05):
                 probe.measure(side, 1)
             wait_for_writes(cluster)
@@ -112,8 +129,22 @@ def on_slow_disks(machine):
 @on(on_slow_disks)
 def early_acks(machine, cluster):
     """Sends one record at a time to each topic in turn. Returns the median latency of each, in microseconds."""
-    load = "--bootstrap", cluster.native, "--connections", 1, "--in-flight", 1, "--record-bytes", 100, "--batch-bytes", 100
-    return {level: machine.bench("produce", "--topic", level, *load, "--seconds", machine.seconds)["p50_us"] for level in ("disk", "replicated")}
+    load = (
+        "--bootstrap",
+        cluster.native,
+        "--connections",
+        1,
+        "--in-flight",
+        1,
+        "--record-bytes",
+        100,
+        "--batch-bytes",
+        100,
+    )
+    return {
+        level: machine.bench("produce", "--topic", level, *load, "--seconds", machine.seconds)["p50_us"]
+        for level in ("disk", "replicated")
+    }
 
 
 def many_partitions(machine):
@@ -129,15 +160,21 @@ def many_partitions(machine):
         _, cpu_s = cpu_during(cluster, lambda: time.sleep(machine.seconds))
         # The first node leads the metadata as well.
         victim = cluster.nodes[0]
-        led = {topic: [partition for partition, leader in victim.leaders(topic).items() if leader == victim.id] for topic in topics}
+        led = {
+            topic: [partition for partition, leader in victim.leaders(topic).items() if leader == victim.id]
+            for topic in topics
+        }
         if not any(led.values()):
             raise Missing(f"node {victim.id} leads no partition")
         killed = time.monotonic()
         victim.kill()
         for topic, partitions in led.items():
             produce_to_each(cluster, topic, partitions)
-        return {"idle_cpu": max(cpu_s) / machine.seconds, "fail_over_s": time.monotonic() - killed,
-                "partitions": sum(map(len, led.values()))}
+        return {
+            "idle_cpu": max(cpu_s) / machine.seconds,
+            "fail_over_s": time.monotonic() - killed,
+            "partitions": sum(map(len, led.values())),
+        }
 
 
 def catch_up(machine):
@@ -147,8 +184,21 @@ def catch_up(machine):
         leader = cluster.node(cluster.nodes[0].leaders(TOPIC)[0])
         follower = next(node for node in cluster.nodes if node is not leader)
         appended_mb = lambda: leader.metric("ouzel_payload_bytes_total") / 1e6
-        words = ["--topic", TOPIC, "--bootstrap", leader.native, "--batch-bytes", "64KiB", "--in-flight", "64", "--seconds", "600"]
-        with subprocess.Popen([machine.binary, "bench", "produce", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as load:
+        words = [
+            "--topic",
+            TOPIC,
+            "--bootstrap",
+            leader.native,
+            "--batch-bytes",
+            "64KiB",
+            "--in-flight",
+            "64",
+            "--seconds",
+            "600",
+        ]
+        with subprocess.Popen(
+            [machine.binary, "bench", "produce", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+        ) as load:
             try:
                 time.sleep(1)
                 follower.kill()
@@ -167,6 +217,7 @@ def catch_up(machine):
 
 def last_copy(cluster, follower, begun):
     """Returns the last time at which the follower was behind or ended a round of copies. Gives up after a while."""
+
     def copies():
         with open(follower.log) as log:
             return log.read().count("a replica finished copying its leader's state")
@@ -198,7 +249,11 @@ def produce_to_each(cluster, topic, partitions):
 def acknowledged(node, topic, partitions):
     """Sends one request with a record for each partition. Returns the partitions that have no error."""
     with wire.Client(node.bootstrap) as client:
-        return [partition for partition, error, _ in client.produce_to_each(topic, partitions, wire.batch(b"one")) if not error]
+        return [
+            partition
+            for partition, error, _ in client.produce_to_each(topic, partitions, wire.batch(b"one"))
+            if not error
+        ]
 
 
 SAMPLES = {

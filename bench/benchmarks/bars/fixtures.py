@@ -1,12 +1,15 @@
 """Brokers and data that several samples or rounds share. A fixture is a context manager that takes the machine."""
+
 import contextlib
 
 
 def on(fixture):
     """Marks a sample that gets the value of this fixture as its second argument."""
+
     def marked(sample):
         sample.fixture = fixture
         return sample
+
     return marked
 
 

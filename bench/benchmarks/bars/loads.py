@@ -1,4 +1,5 @@
 """The librdkafka workloads that ouzel and Kafka take turns under. The client is the C program in generator/."""
+
 import contextlib
 import glob
 import itertools
@@ -83,7 +84,7 @@ class Contest:
         found = {"fio": {"mb_per_s": disk_rate(self.machine, load.fio, self.seconds / 2)}}
         measure = self.produce if isinstance(load, Produce) else self.read
         # Each round has the opposite order of the last one.
-        for side in list(self.sides)[::-1 if next(self.turns) % 2 else 1]:
+        for side in list(self.sides)[:: -1 if next(self.turns) % 2 else 1]:
             found[side] = measure(self.sides[side], load)
         return found
 
@@ -118,7 +119,9 @@ class Contest:
 
     def produce(self, server, load):
         with self.topic(server) as topic:
-            return self.metered(server, lambda: send(server, topic, load, seconds=self.seconds, warm_up_s=self.seconds / 4))
+            return self.metered(
+                server, lambda: send(server, topic, load, seconds=self.seconds, warm_up_s=self.seconds / 4)
+            )
 
     def bytes_of(self, load):
         return load.mib << (17 if self.machine.is_quick else 20)
@@ -146,17 +149,22 @@ class Contest:
         if not load.is_cold:
             self.fetch(server, replace(load, readers=1))
         before = server.cache_counts()
-        found = self.metered(server, lambda: self.fetch(server, load, ANY_SECONDS if load.readers == 1 else self.seconds))
+        found = self.metered(
+            server, lambda: self.fetch(server, load, ANY_SECONDS if load.readers == 1 else self.seconds)
+        )
         if load.is_cold and found["read_per_byte"] < 0.9:
             raise Missing(f"{server.name} read only {found['read_per_byte']:.0%} of the cold records from the disk")
         hits, misses = (now - earlier for now, earlier in zip(server.cache_counts(), before))
         return {**found, "stored_mib": self.bytes_of(load) >> 20, "hit_share": hits / max(hits + misses, 1)}
 
     def fetch(self, server, load, seconds=ANY_SECONDS):
-        return generate(server, "consume", f"stored{load.mib}", READ_PARTITIONS, seconds, self.bytes_of(load), load.readers)
+        return generate(
+            server, "consume", f"stored{load.mib}", READ_PARTITIONS, seconds, self.bytes_of(load), load.readers
+        )
 
     def metered(self, server, work):
         """Adds the server's costs to the report of a load. They include the work that it leaves for later."""
+
         def device_bytes():
             return self.machine.device_bytes() or server.device_bytes()
 
@@ -177,7 +185,18 @@ class Contest:
 
 
 def send(server, topic, load, partitions=1, seconds=ANY_SECONDS, size=ANY_BYTES, warm_up_s=0):
-    return generate(server, "produce", topic, partitions, seconds, size, load.record_kib << 10, load.batch_records, warm_up_s, load.rate)
+    return generate(
+        server,
+        "produce",
+        topic,
+        partitions,
+        seconds,
+        size,
+        load.record_kib << 10,
+        load.batch_records,
+        warm_up_s,
+        load.rate,
+    )
 
 
 def generate(server, kind, *words):
@@ -186,6 +205,7 @@ def generate(server, kind, *words):
 
 def generator():
     """Returns the path of the C program, which is compiled on first use."""
+
     def compile_into(directory):
         command.prepared("prepare_host")
         if not os.path.exists("/usr/include/librdkafka/rdkafka.h"):

@@ -5,6 +5,7 @@ each partition. Prints an empty line when it is connected. Each line of the inpu
 stop, prints pairs of the intended send (time.monotonic) and the seconds until the acknowledgement, or until the receipt
 by a consumer.
 """
+
 import collections
 import gc
 import json

@@ -15,12 +15,14 @@ def against_kafka(name):
 
 def suite_against_kafka(workload, *flags):
     """Returns a sample that runs one round of a workload of `ouzel bench` against ouzel, and Kafka without fsync."""
+
     @on(loads.beside_kafka)
     def sample(machine, contest):
         for server in contest.sides.values():
             contest.warm_up(server)
         report = machine.suite(contest.sides, workload, *flags, "--rounds", 1)
         return {key: report["workloads"][0][key] for key in ("metric", "ratios", "summaries")}
+
     return sample
 
 
@@ -41,37 +43,68 @@ def restart(machine):
     """Stores 2 GB, kills the broker and starts it again."""
     with machine.new_directory(3) as data_dir:
         with Serve(machine, data_dir) as broker:
-            broker.bench("produce", "--topic", "stored", "--partitions", 4, "--records", 200_000 if machine.is_quick else 2_000_000)
+            broker.bench(
+                "produce",
+                "--topic",
+                "stored",
+                "--partitions",
+                4,
+                "--records",
+                200_000 if machine.is_quick else 2_000_000,
+            )
         with Serve(machine, data_dir) as broker:
             return {"ready_s": broker.ready_s}
 
 
 def crowd(partitions):
     """Returns a sample that sends 5,000 single records a second to ten topics, whose partitions all have records."""
+
     def sample(machine):
         each = partitions // (100 if machine.is_quick else 10)
         settings = {"memory.bytes.max": "512MiB"}
-        with machine.new_directory(8) as data_dir, Serve(machine, data_dir, settings) as broker, ThreadPoolExecutor(10) as pool:
+        with (
+            machine.new_directory(8) as data_dir,
+            Serve(machine, data_dir, settings) as broker,
+            ThreadPoolExecutor(10) as pool,
+        ):
+
             def produce(*words):
                 words = ["--record-bytes", 100, "--batch-bytes", 100, "--no-idempotence", *words]
                 runs = pool.map(lambda number: broker.bench("produce", "--topic", f"crowd-{number}", *words), range(10))
                 return sum(report["records"] for report in runs)
-            produce("--partitions", each, "--batches-per-request", 100, "--connections", 1, "--in-flight", 1, "--records", each)
+
+            produce(
+                "--partitions",
+                each,
+                "--batches-per-request",
+                100,
+                "--connections",
+                1,
+                "--in-flight",
+                1,
+                "--records",
+                each,
+            )
             before = broker.cpu_s()
             records = produce("--rate", 500, "--seconds", 3 * machine.seconds)
             return {"cpu_s_per_record": (broker.cpu_s() - before) / records, "rss": broker.memory_bytes("VmHWM")}
+
     return sample
 
 
 def hold(kind, connections, fill_records=0):
     """Returns a sample that runs `ouzel bench hold` against a new broker."""
+
     def sample(machine):
         with machine.new_directory() as data_dir, Serve(machine, data_dir) as broker:
             if fill_records:
                 broker.bench("produce", "--topic", "held", "--partitions", 4, "--records", fill_records)
-            report = broker.bench("hold", "--topic", "held", "--kind", kind, "--connections", connections, "--seconds", machine.seconds)
+            report = broker.bench(
+                "hold", "--topic", "held", "--kind", kind, "--connections", connections, "--seconds", machine.seconds
+            )
             report["broker_rss_bytes_max"] = broker.memory_bytes("VmHWM")
             return report
+
     return sample
 
 

@@ -1,4 +1,5 @@
 """Compares two p99 on a noisy host: subject and reference take turns in short slices, and their latencies are pooled."""
+
 import contextlib
 import json
 import statistics
@@ -19,8 +20,14 @@ class Probe:
 
     def __init__(self, *words, core=None):
         self.slices, self.marks = {"subject": [], "reference": []}, []
-        self.process = subprocess.Popen([sys.executable, "-m", "benchmarks.bars.probe", *map(str, words)], stdin=subprocess.PIPE,
-                                        stdout=subprocess.PIPE, text=True, bufsize=1, preexec_fn=None if core is None else pinned(core))
+        self.process = subprocess.Popen(
+            [sys.executable, "-m", "benchmarks.bars.probe", *map(str, words)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            bufsize=1,
+            preexec_fn=None if core is None else pinned(core),
+        )
         self.line()
 
     def __enter__(self):
@@ -76,9 +83,15 @@ def compared(subject, reference, limit):
     low, high = halves if spread(halves) > REFERENCE_SPREAD_MAX else (without_us, without_us)
     # Noise raises both pooled figures to the same level. The median slice shows a difference below that level.
     typical = typical_p99(subject) / typical_p99(reference)
-    text = (f"{with_us / without_us:.2f} (p99 {with_us / 1000:.2f} of {without_us / 1000:.2f} ms; median slice {typical:.2f}; reference: "
-            f"p50 {median_us / 1000:.2f}, halves {halves[0] / 1000:.2f} and {halves[1] / 1000:.2f}; {len(subject)} + {len(reference)} slices)")
-    if with_us <= limit * min(low, TAIL_MAX * median_us) and typical <= limit and typical_p99(reference) <= TAIL_MAX * median_us:
+    text = (
+        f"{with_us / without_us:.2f} (p99 {with_us / 1000:.2f} of {without_us / 1000:.2f} ms; median slice {typical:.2f}; reference: "
+        f"p50 {median_us / 1000:.2f}, halves {halves[0] / 1000:.2f} and {halves[1] / 1000:.2f}; {len(subject)} + {len(reference)} slices)"
+    )
+    if (
+        with_us <= limit * min(low, TAIL_MAX * median_us)
+        and typical <= limit
+        and typical_p99(reference) <= TAIL_MAX * median_us
+    ):
         return "holds", text
     return "falls short" if with_us > limit * (without_us if typical > limit else high) else "void", text
 
@@ -90,5 +103,8 @@ def percentile(slices, percent=99):
 
 def typical_p99(slices):
     """Returns the p99 of the median slice. Long slices are cut, because they meet noise more often than short ones."""
-    return statistics.median(percentile([latencies[at:at + PIECE]]) for latencies in slices
-                             for at in range(0, max(1, len(latencies) - PIECE // 2), PIECE))
+    return statistics.median(
+        percentile([latencies[at : at + PIECE]])
+        for latencies in slices
+        for at in range(0, max(1, len(latencies) - PIECE // 2), PIECE)
+    )

@@ -1,4 +1,5 @@
 """The samples of the CPU that TLS costs a broker. Broker and generator share all cores."""
+
 import contextlib
 import json
 import re
@@ -19,8 +20,10 @@ def plain_and_secure(machine):
     command.prepared("install_programs", "openssl:openssl")
     with machine.new_directory(4) as directory, Deployment(machine.binary, directory, None) as deployment:
         settings = {"journal.bytes.max": "256MiB", "memory.bytes.max": "1GiB"}
-        sides = {"plain": deployment.started(brokers.Ouzel(machine.binary, deployment.path("plain"), 1, settings), True),
-                 "TLS": deployment.node(shards=1, settings=settings)}
+        sides = {
+            "plain": deployment.started(brokers.Ouzel(machine.binary, deployment.path("plain"), 1, settings), True),
+            "TLS": deployment.node(shards=1, settings=settings),
+        }
         both_sides(machine, sides)
         yield sides
 
@@ -33,6 +36,7 @@ def both_sides(machine, sides):
 
 def cpu_s_per_gb(machine, broker):
     """Produces large batches and fetches them. Returns the broker's CPU for each direction."""
+
     def run(kind, *words):
         before = broker.cpu_s()
         report = json.loads(broker.run("bench", kind, "--topic", "load", "--warmup", 0, "--json", *words))
@@ -40,7 +44,10 @@ def cpu_s_per_gb(machine, broker):
         return (broker.cpu_s() - before) / (report["records"] * 1024 / 1e9)
 
     records = ("--records", RECORDS // 5 if machine.is_quick else RECORDS)
-    costs = {"produce": run("produce", "--partitions", 1, "--batch-bytes", "960KiB", *records), "fetch": run("consume", *records)}
+    costs = {
+        "produce": run("produce", "--partitions", 1, "--batch-bytes", "960KiB", *records),
+        "fetch": run("consume", *records),
+    }
     broker.run("topic", "delete", "load", "--yes")
     return costs
 

@@ -1,4 +1,5 @@
 """The samples on a volume with the limits of a basic one in the cloud. Broker and generator share all cores."""
+
 import contextlib
 from functools import partial
 
@@ -14,7 +15,10 @@ MEASURED_S = 6
 @contextlib.contextmanager
 def basic_volume(machine):
     try:
-        with machine.new_directory(4) as directory, volumes.Volume(f"{directory}/volume", 3 << 30, volumes.BASIC_CLOUD) as volume:
+        with (
+            machine.new_directory(4) as directory,
+            volumes.Volume(f"{directory}/volume", 3 << 30, volumes.BASIC_CLOUD) as volume,
+        ):
             yield volume
     except volumes.Unavailable as error:
         raise Missing(str(error)) from error
@@ -23,10 +27,13 @@ def basic_volume(machine):
 @contextlib.contextmanager
 def warm_broker(machine, volume, shards):
     """Starts a broker, and lets it make its journal files. Yields a function that produces to it."""
+
     def produce(*words):
         return machine.bench("produce", "--bootstrap", broker.native, "--no-idempotence", "--warmup", 0, *words)
 
-    broker = brokers.Ouzel(machine.binary, f"{volume.mount}/broker", shards, {"journal.bytes.max": "256MiB", "memory.bytes.max": "1GiB"})
+    broker = brokers.Ouzel(
+        machine.binary, f"{volume.mount}/broker", shards, {"journal.bytes.max": "256MiB", "memory.bytes.max": "1GiB"}
+    )
     try:
         broker.start()
         produce("--topic", "load", "--partitions", 96, "--records", 4096 if machine.is_quick else 200_000)
@@ -54,4 +61,7 @@ def even_partitions(machine, volume):
         return produce("--record-bytes", 20_000, "--batch-bytes", 20_000, "--rate", 1000, "--seconds", MEASURED_S)
 
 
-SAMPLES = {"volume-even": even_partitions, **{f"volume-{shards}": on(basic_volume)(partial(single_records, shards)) for shards in (1, 16)}}
+SAMPLES = {
+    "volume-even": even_partitions,
+    **{f"volume-{shards}": on(basic_volume)(partial(single_records, shards)) for shards in (1, 16)},
+}

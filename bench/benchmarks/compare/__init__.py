@@ -7,6 +7,7 @@ repeated.
 Example:
   bench/compare kafka --cloud-volumes --report target/comparison
 """
+
 import collections
 import contextlib
 import json
@@ -44,12 +45,20 @@ def arguments():
     parser = measuring.parser("bench/compare", __doc__)
     parser.add_argument("peer", nargs="?", choices=["kafka"], help="the system to compare with (default: ouzel alone)")
     parser.add_argument("--seconds", type=float, help=f"measured time of each side (default: {WHOLE.seconds})")
-    parser.add_argument("--cloud-volumes", action="store_true", help="limit each node to 125 MB/s and 3,000 writes a second; needs root")
-    parser.add_argument("--rate", type=int, help=f"records of 1 KB a second (default: {RATES[0]}, or less if that starves a side of CPU)")
+    parser.add_argument(
+        "--cloud-volumes", action="store_true", help="limit each node to 125 MB/s and 3,000 writes a second; needs root"
+    )
+    parser.add_argument(
+        "--rate",
+        type=int,
+        help=f"records of 1 KB a second (default: {RATES[0]}, or less if that starves a side of CPU)",
+    )
     parser.add_argument("--keys", action="store_true", help="give each record a key, which makes the batches small")
     parser.add_argument("--nodes", type=int, choices=(1, 3), help="nodes and replicas (default: 3)")
     parser.add_argument("--shards", type=int, help="shards of each node of ouzel (default: a quarter of the cores)")
-    parser.add_argument("--report", type=Path, metavar="DIR", help="write report.md, plot.svg and samples.json into this directory")
+    parser.add_argument(
+        "--report", type=Path, metavar="DIR", help="write report.md, plot.svg and samples.json into this directory"
+    )
     return parser.parse_args()
 
 
@@ -84,8 +93,13 @@ def measure(asked, machine):
     plan = QUICK if asked.quick else WHOLE
     rates = [asked.rate] if asked.rate else RATES
     kinds = [sides.Ouzel, sides.Kafka] if asked.peer else [sides.Ouzel]
-    setup = sides.Setup(asked.nodes or 3, asked.shards or max(1, len(os.sched_getaffinity(0)) // 4), rates[0], asked.keys,
-                        volumes.BASIC_CLOUD if asked.cloud_volumes else None)
+    setup = sides.Setup(
+        asked.nodes or 3,
+        asked.shards or max(1, len(os.sched_getaffinity(0)) // 4),
+        rates[0],
+        asked.keys,
+        volumes.BASIC_CLOUD if asked.cloud_volumes else None,
+    )
     if machine.free_bytes() < (needed := len(kinds) * setup.nodes * sides.node_bytes(machine, setup) + 2**30):
         raise measuring.Missing(f"needs {needed / 1e9:.0f} GB of free disk")
 
@@ -101,21 +115,33 @@ def measure(asked, machine):
         controls = []
         for number in range(asked.rounds):
             controls.append(disk_control(machine, plan.fio_s))
-            for side in running[::-1 if number % 2 else 1]:
+            for side in running[:: -1 if number % 2 else 1]:
                 print(f"round {number + 1} of {asked.rounds}: {side.name}", file=sys.stderr)
                 # An idle client may have dropped its metadata and its connections.
                 side.turn(rate, 1, plan.window_s / 5)
                 turns[side.name].append(side.turn(rate, windows, round_s / windows, is_measured=True))
 
-        return {"nodes": setup.nodes, "rate": rate, "seconds": round_s * asked.rounds, "is_quick": asked.quick, "rejected_rates": rejected,
-                "conditions": [*conditions(setup), *(side.description() for side in running)], "turns": turns, "fio": controls}
+        return {
+            "nodes": setup.nodes,
+            "rate": rate,
+            "seconds": round_s * asked.rounds,
+            "is_quick": asked.quick,
+            "rejected_rates": rejected,
+            "conditions": [*conditions(setup), *(side.description() for side in running)],
+            "turns": turns,
+            "fio": controls,
+        }
 
 
 def warm_up(side, plan):
     """Runs the load until the JVMs have compiled it, and retention deletes records."""
     for count in range(1, plan.warm_up_probes_max + 1):
         turn = probe(side, side.setup.rate, plan)
-        if count >= plan.warm_up_probes_min and turn["deleted"] and all(cpu.is_warm(turn["windows"], part) for part in ("brokers", "clients")):
+        if (
+            count >= plan.warm_up_probes_min
+            and turn["deleted"]
+            and all(cpu.is_warm(turn["windows"], part) for part in ("brokers", "clients"))
+        ):
             return
 
 
@@ -145,14 +171,21 @@ def probe(side, rate, plan):
 def disk_control(machine, seconds):
     """Measures small synced writes on the host's disk, while no side has a load."""
     job = machine.fio(*measuring.FIO_SYNC, seconds=seconds)
-    return {"writes_per_s": job["write"]["iops"], "max_ms": max(job[step]["lat_ns"]["max"] for step in ("write", "sync")) / 1e6}
+    return {
+        "writes_per_s": job["write"]["iops"],
+        "max_ms": max(job[step]["lat_ns"]["max"] for step in ("write", "sync")) / 1e6,
+    }
 
 
 def conditions(setup):
     yield f"Each node has a replica of {sides.PARTITIONS} partitions that retain {sides.retention_bytes(setup) >> 20} MiB each."
     yield "TLS to the clients and between the nodes."
-    yield (f"Java's producer and a group of {sides.CONSUMERS} consumers have their defaults, with acks=all. "
-           f"Records have {sides.RECORD_BYTES:,} bytes and {'a' if setup.has_keys else 'no'} key.")
+    yield (
+        f"Java's producer and a group of {sides.CONSUMERS} consumers have their defaults, with acks=all. "
+        f"Records have {sides.RECORD_BYTES:,} bytes and {'a' if setup.has_keys else 'no'} key."
+    )
     if setup.limits:
-        yield (f"Each node has a loop device with ext4, limited to {setup.limits.bytes_per_s / 1e6:.0f} MB/s and {setup.limits.operations_per_s:,} "
-               f"writes a second, also for write-back{'' if volumes.hierarchy()[0] == 1 else ', but not for the journal of ext4'}.")
+        yield (
+            f"Each node has a loop device with ext4, limited to {setup.limits.bytes_per_s / 1e6:.0f} MB/s and {setup.limits.operations_per_s:,} "
+            f"writes a second, also for write-back{'' if volumes.hierarchy()[0] == 1 else ', but not for the journal of ext4'}."
+        )

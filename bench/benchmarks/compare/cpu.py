@@ -1,4 +1,5 @@
 """The use of the cores during a window of time, and the signs that a side was starved of CPU or is still cold."""
+
 import collections
 import contextlib
 import os
@@ -79,7 +80,9 @@ def machine_s():
     """Returns the idle and the stolen time of the cores that this process may use."""
     names = {f"cpu{core}" for core in os.sched_getaffinity(0)}
     rows = [fields for name, *fields in map(str.split, Path("/proc/stat").read_text().splitlines()) if name in names]
-    _, _, _, idle, iowait, _, _, stolen, *_ = (sum(map(int, column)) / os.sysconf("SC_CLK_TCK") for column in zip(*rows))
+    _, _, _, idle, iowait, _, _, stolen, *_ = (
+        sum(map(int, column)) / os.sysconf("SC_CLK_TCK") for column in zip(*rows)
+    )
     return {"idle": idle + iowait, "stolen": stolen}
 
 

@@ -1,4 +1,5 @@
 """One SVG with the result of a run and its conditions. Its figures are fixed, so it shows losses as it shows wins."""
+
 import html
 import math
 import textwrap
@@ -9,7 +10,15 @@ from benchmarks.measuring import number
 COLORS = {"ouzel": "#0072b2", "Kafka": "#d57a00"}
 LEGENDS = {"ouzel": "ouzel, with fsync", "Kafka": "Kafka, without fsync"}
 INK, GRID, ALARM = "#24292f", "#d8dee4", "#cf222e"
-BARS = ("end to end, p50, ms", "end to end, p99, ms", "end to end, p99.9, ms", report.CPU, report.MEMORY, report.WRITTEN, report.WRITES)
+BARS = (
+    "end to end, p50, ms",
+    "end to end, p99, ms",
+    "end to end, p99.9, ms",
+    report.CPU,
+    report.MEMORY,
+    report.WRITTEN,
+    report.WRITES,
+)
 WIDTH, MARGIN, LINE_HEIGHT, LINE_CHARACTERS = 900, 20, 17, 130
 # The edges of the area within the axes, and the place of the bars.
 LEFT, RIGHT, TOP, BOTTOM = 64, 540, 95, 380
@@ -18,23 +27,39 @@ BARS_LEFT, BAR_LENGTH, BAR_HEIGHT, BAR_GROUP_HEIGHT = 590, 240, 12, 48
 
 def svg(found):
     parts = [label(MARGIN, 30, report.title(found), size=18), label(BARS_LEFT, 54, "Less is better in all figures.")]
-    parts += [label(MARGIN + 160 * index, 54, f"&#9632; {LEGENDS[name]}", COLORS[name], size=14) for index, name in enumerate(found["turns"])]
+    parts += [
+        label(MARGIN + 160 * index, 54, f"&#9632; {LEGENDS[name]}", COLORS[name], size=14)
+        for index, name in enumerate(found["turns"])
+    ]
     parts += [*timeline(found), *bars(found)]
 
     y = BOTTOM + 55
-    for sentences, color in ((report.objections(found), ALARM), ([report.conditions(found), *report.ledgers(found)], INK)):
+    for sentences, color in (
+        (report.objections(found), ALARM),
+        ([report.conditions(found), *report.ledgers(found)], INK),
+    ):
         for line in textwrap.wrap(" ".join(sentences), LINE_CHARACTERS):
             parts.append(label(MARGIN, y, html.escape(line), color))
             y += LINE_HEIGHT
 
     # The background keeps the plot readable on a dark page.
-    return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" font-family="sans-serif" role="img">',
-                      f"<title>{report.title(found)}</title>", '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>\n"])
+    return "\n".join(
+        [
+            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" font-family="sans-serif" role="img">',
+            f"<title>{report.title(found)}</title>",
+            '<rect width="100%" height="100%" fill="white"/>',
+            *parts,
+            "</svg>\n",
+        ]
+    )
 
 
 def timeline(found):
     """Yields the p99 of each window, on a logarithmic axis. A window in which no record arrived has no point."""
-    series = {name: [window["end_to_end"]["p99"] for window in report.windows(turns)] for name, turns in found["turns"].items()}
+    series = {
+        name: [window["end_to_end"]["p99"] for window in report.windows(turns)]
+        for name, turns in found["turns"].items()
+    }
     decades = [math.floor(math.log10(ms)) for values in series.values() for ms in values if ms] or [0]
     low, high = min(decades), max(decades) + 1
     count = len(series["ouzel"])

@@ -1,4 +1,5 @@
 """The two sides of the comparison: each is a secured cluster with its volumes and its clients."""
+
 import collections
 import json
 import math
@@ -46,16 +47,36 @@ class Side:
         self.sent = 0
         directory = os.path.join(machine.directory, self.name)
         os.mkdir(directory)
-        self.volumes = [stack.enter_context(volumes.Volume(f"{directory}/volume-{node}", node_bytes(machine, setup), setup.limits))
-                        for node in range(setup.nodes) if setup.limits]
-        self.cluster, self.login = self.start(stack.enter_context(Deployment(machine.binary, directory, install.Installed())))
+        self.volumes = [
+            stack.enter_context(volumes.Volume(f"{directory}/volume-{node}", node_bytes(machine, setup), setup.limits))
+            for node in range(setup.nodes)
+            if setup.limits
+        ]
+        self.cluster, self.login = self.start(
+            stack.enter_context(Deployment(machine.binary, directory, install.Installed()))
+        )
 
-        self.clients = Program(["java", "-Xms512M", "-Xmx512M", "-cp", class_path(), "SteadyLoad"], f"{directory}/clients.log", responds=True)
+        self.clients = Program(
+            ["java", "-Xms512M", "-Xmx512M", "-cp", class_path(), "SteadyLoad"],
+            f"{directory}/clients.log",
+            responds=True,
+        )
         stack.callback(self.clients.kill)
         self.clients.start()
-        topic = {"retention.bytes": retention_bytes(setup), "segment.bytes": retention_bytes(setup), "min.insync.replicas": setup.nodes // 2 + 1}
-        self.send(client={"bootstrap.servers": self.cluster.bootstrap, **self.login.java()}, topic=topic, nodes=setup.nodes,
-                  partitions=PARTITIONS, consumers=CONSUMERS, recordBytes=RECORD_BYTES, hasKeys=setup.has_keys)
+        topic = {
+            "retention.bytes": retention_bytes(setup),
+            "segment.bytes": retention_bytes(setup),
+            "min.insync.replicas": setup.nodes // 2 + 1,
+        }
+        self.send(
+            client={"bootstrap.servers": self.cluster.bootstrap, **self.login.java()},
+            topic=topic,
+            nodes=setup.nodes,
+            partitions=PARTITIONS,
+            consumers=CONSUMERS,
+            recordBytes=RECORD_BYTES,
+            hasKeys=setup.has_keys,
+        )
         self.receive()
 
     def turn(self, rate, windows, window_s, is_measured=False):
@@ -69,7 +90,12 @@ class Side:
 
         # The rest of the write-back must not fall into the turn of the other side.
         measuring.run(["sync", "--file-system", *(node.data for node in self.cluster.nodes)])
-        return {**totals, "windows": found, "counters": [before, self.counters()], "space_bytes": max(map(space_bytes, self.cluster.nodes))}
+        return {
+            **totals,
+            "windows": found,
+            "counters": [before, self.counters()],
+            "space_bytes": max(map(space_bytes, self.cluster.nodes)),
+        }
 
     def rss_bytes(self):
         if ended := [node for node in self.cluster.nodes if not node.runs()]:
@@ -94,7 +120,9 @@ class Ouzel(Side):
     name = "ouzel"
 
     def start(self, deployment):
-        cluster = deployment.cluster(self.setup.nodes, start=False, disks=self.volumes, shards=self.setup.shards, settings=self.machine.journal)
+        cluster = deployment.cluster(
+            self.setup.nodes, start=False, disks=self.volumes, shards=self.setup.shards, settings=self.machine.journal
+        )
         if self.setup.nodes == 1:
             cluster.nodes[0].stand_alone()
         cluster.start()
@@ -113,14 +141,28 @@ class Kafka(Side):
         login = logins.Login(ca.file, logins.ADMIN, secrets.token_hex(12), logins.PLAIN)
         users = f'{login.java()["sasl.jaas.config"].removesuffix(";")} user_{login.user}="{login.password}";'
         settings = {
-            "ssl.keystore.type": "PEM", "ssl.keystore.location": ca.issue("kafka"), "ssl.truststore.type": "PEM", "ssl.truststore.location": ca.file,
-            **dict.fromkeys(["sasl.enabled.mechanisms", "sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol"], login.mechanism),
+            "ssl.keystore.type": "PEM",
+            "ssl.keystore.location": ca.issue("kafka"),
+            "ssl.truststore.type": "PEM",
+            "ssl.truststore.location": ca.file,
+            **dict.fromkeys(
+                [
+                    "sasl.enabled.mechanisms",
+                    "sasl.mechanism.inter.broker.protocol",
+                    "sasl.mechanism.controller.protocol",
+                ],
+                login.mechanism,
+            ),
             **{f"listener.name.{listener}.plain.sasl.jaas.config": users for listener in ("broker", "controller")},
             # By default, a segment stays for up to six minutes beyond its retention.
-            "log.retention.check.interval.ms": 5000, "log.segment.delete.delay.ms": 5000,
+            "log.retention.check.interval.ms": 5000,
+            "log.segment.delete.delay.ms": 5000,
             # The idle controllers would sync during the turns of ouzel.
-            "metadata.max.idle.interval.ms": 0}
-        cluster = KafkaCluster(deployment.installed.jars(), deployment.directory, self.setup.nodes, self.volumes, "SASL_SSL", settings)
+            "metadata.max.idle.interval.ms": 0,
+        }
+        cluster = KafkaCluster(
+            deployment.installed.jars(), deployment.directory, self.setup.nodes, self.volumes, "SASL_SSL", settings
+        )
         # The clients wait for the nodes.
         deployment.own(cluster).spawn()
         return cluster, login
@@ -132,5 +174,7 @@ class Kafka(Side):
 
 def space_bytes(node):
     # Retention may remove a file that `du` has listed, so its exit code does not count.
-    done = subprocess.run(["du", "--summarize", "--block-size=1", node.data], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["du", "--summarize", "--block-size=1", node.data], capture_output=True, text=True, check=False
+    )
     return int(done.stdout.split()[0])

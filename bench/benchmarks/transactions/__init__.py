@@ -1,6 +1,7 @@
 """Measures transactions of one record, back to back, beside Apache Kafka. Judges no speed: that needs a release build
 on a quiet machine. The brokers take turns, and each figure is the median of the rounds.
 """
+
 import collections
 import contextlib
 import os
@@ -51,14 +52,19 @@ def run(results, binary, directory, asked):
             kafka = KafkaCluster(installed.jars(), os.path.join(directory, f"kafka-{count}"), count)
             stack.callback(kafka.kill)
             kafka.start()
-            sides = [Side(stack, bootstrap, class_path, directory, plan.seconds) for bootstrap in (ours, kafka.bootstrap)]
+            sides = [
+                Side(stack, bootstrap, class_path, directory, plan.seconds) for bootstrap in (ours, kafka.bootstrap)
+            ]
             for number in range(plan.warm_up + plan.rounds):
-                for side in sides[::1 if number % 2 else -1]:
+                for side in sides[:: 1 if number % 2 else -1]:
                     side.round()
             report(count, *(side.medians(plan.warm_up) for side in sides))
             for name, side in zip(("ouzel", "Apache Kafka"), sides):
                 stored = side.stored()
-                results.check(stored == side.committed, f"{name} on {count} node(s) has {stored} of the Java client's {side.committed} records")
+                results.check(
+                    stored == side.committed,
+                    f"{name} on {count} node(s) has {stored} of the Java client's {side.committed} records",
+                )
 
 
 def report(count, ours, theirs):
@@ -79,8 +85,14 @@ class Side:
         self.figures, self.committed = collections.defaultdict(list), 0
         self.topic, other = self.client.create(), self.client.create()
         arguments = [bootstrap, self.topic, str(int(1000 * seconds))]
-        self.java = Jvm("BackToBack", class_path, os.path.join(directory, f"{self.topic}.log"), arguments,
-                        flags=["-XX:TieredStopAtLevel=4"], responds=True)
+        self.java = Jvm(
+            "BackToBack",
+            class_path,
+            os.path.join(directory, f"{self.topic}.log"),
+            arguments,
+            flags=["-XX:TieredStopAtLevel=4"],
+            responds=True,
+        )
         self.java.start()
         stack.callback(self.java.kill)
         self.workers = {

@@ -1,6 +1,7 @@
 """The host programs of this directory, one for each client library: how each is started, and how it is asked over a
 pipe.
 """
+
 import json
 import os
 import re
@@ -28,8 +29,9 @@ class Client(Child):
 
     def launch(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log,
-                                            env=self.environment)
+            self.process = subprocess.Popen(
+                self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=self.environment
+            )
         self.received = b""
 
     def start(self):
@@ -45,7 +47,9 @@ class Client(Child):
 
     def call(self, verb, timeout=150, **arguments):
         if not self.runs():
-            return {"error": {"code": None, "text": f"the client ended with {self.process.returncode}; its log: {self.log}"}}
+            return {
+                "error": {"code": None, "text": f"the client ended with {self.process.returncode}; its log: {self.log}"}
+            }
         with open(self.log, "ab") as log:
             log.write(f"--> {verb} {json.dumps(arguments)[:300]}\n".encode())
         asked = time.monotonic()
@@ -101,7 +105,12 @@ class Tools(Client):
         except Refusal as refusal:
             return {"error": {"code": None, "text": str(refusal)}}
         except (ValueError, IndexError, AttributeError, TypeError, KeyError) as error:
-            return {"error": {"code": None, "text": f"the output of the tool for {verb} is not as expected: {error!r}; log: {self.log}"}}
+            return {
+                "error": {
+                    "code": None,
+                    "text": f"the output of the tool for {verb} is not as expected: {error!r}; log: {self.log}",
+                }
+            }
 
     def tool(self, name, *words, input=""):
         response = super().call("tool", **{"class": name, "arguments": [str(word) for word in words], "input": input})
@@ -138,35 +147,65 @@ class Tools(Client):
         return sorted(self.topics("--list").split())
 
     def do_describe(self, topic):
-        found = re.findall(r"Partition: (\d+)\tLeader: (\d+)\tReplicas: (\S+)\tIsr: (\S*)", self.topics("--describe", "--topic", topic))
-        return {"partitions": [{"id": int(p), "leader": int(leader), "replicas": len(replicas.split(",")), "isr": len(isr.split(","))}
-                               for p, leader, replicas, isr in found]}
+        found = re.findall(
+            r"Partition: (\d+)\tLeader: (\d+)\tReplicas: (\S+)\tIsr: (\S*)", self.topics("--describe", "--topic", topic)
+        )
+        return {
+            "partitions": [
+                {"id": int(p), "leader": int(leader), "replicas": len(replicas.split(",")), "isr": len(isr.split(","))}
+                for p, leader, replicas, isr in found
+            ]
+        }
 
     def do_grow(self, topic, partitions):
         self.topics("--alter", "--topic", topic, "--partitions", partitions)
 
     def configs(self, topic, *words):
-        return self.tool("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", "BOOTSTRAP", "--entity-type", "topics", "--entity-name",
-                         topic, *words)
+        return self.tool(
+            "org.apache.kafka.tools.ConfigCommand",
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--entity-type",
+            "topics",
+            "--entity-name",
+            topic,
+            *words,
+        )
 
     def do_config_get(self, topic, name):
-        found = re.search(rf"^  {re.escape(name)}=(\S*) sensitive=\S+ synonyms=\{{(\w*)", self.configs(topic, "--describe", "--all"), re.M)
-        return {"value": found[1], "source": {"DYNAMIC_TOPIC_CONFIG": 1, "DEFAULT_CONFIG": 5, "": 5}.get(found[2], found[2])}
+        found = re.search(
+            rf"^  {re.escape(name)}=(\S*) sensitive=\S+ synonyms=\{{(\w*)",
+            self.configs(topic, "--describe", "--all"),
+            re.M,
+        )
+        return {
+            "value": found[1],
+            "source": {"DYNAMIC_TOPIC_CONFIG": 1, "DEFAULT_CONFIG": 5, "": 5}.get(found[2], found[2]),
+        }
 
     def do_config_set(self, topic, name, value):
         self.configs(topic, "--alter", "--add-config", f"{name}={value}")
 
     def do_offset(self, topic, partition, at):
         spelled = {"max": "max-timestamp"}.get(at, at)
-        printed = self.tool("org.apache.kafka.tools.GetOffsetShell", "--bootstrap-server", "BOOTSTRAP", "--topic-partitions",
-                            f"{topic}:{partition}", "--time", spelled)
+        printed = self.tool(
+            "org.apache.kafka.tools.GetOffsetShell",
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--topic-partitions",
+            f"{topic}:{partition}",
+            "--time",
+            spelled,
+        )
         found = re.search(rf"^{re.escape(topic)}:{partition}:(\d*)$", printed, re.M)
         # If there is no offset, the tool leaves out the offset or the whole line.
         return int(found[1]) if found and found[1] else -1
 
     def do_delete_records(self, topic, partition, before):
         path = self.file_with(partitions=[{"topic": topic, "partition": partition, "offset": before}])
-        printed = self.tool("org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", "BOOTSTRAP", "--offset-json-file", path)
+        printed = self.tool(
+            "org.apache.kafka.tools.DeleteRecordsCommand", "--bootstrap-server", "BOOTSTRAP", "--offset-json-file", path
+        )
         found = re.search(r"low_watermark: (\d+)", printed)
         if not found:
             raise Refusal(re.search(r"common\.errors\.(\w+)", printed)[1])
@@ -175,7 +214,11 @@ class Tools(Client):
     def do_cluster(self):
         printed = self.tool("org.apache.kafka.tools.ClusterTool", "cluster-id", "--bootstrap-server", "BOOTSTRAP")
         nodes = self.tool("org.apache.kafka.tools.BrokerApiVersionsCommand", "--bootstrap-server", "BOOTSTRAP")
-        return {"brokers": nodes.count("-> ("), "controller_is_a_broker": None, "has_id": bool(re.search(r"Cluster ID: \S+", printed))}
+        return {
+            "brokers": nodes.count("-> ("),
+            "controller_is_a_broker": None,
+            "has_id": bool(re.search(r"Cluster ID: \S+", printed)),
+        }
 
     def do_name_by_id(self, topic):
         topic_id = re.search(r"TopicId: (\S+)", self.topics("--describe", "--topic", topic))[1]
@@ -188,8 +231,13 @@ class Tools(Client):
         return {"voters_have_endpoints": all(voter.get("endpoints") for voter in voters), "leaders": len(leaders)}
 
     def do_endpoints(self):
-        printed = self.tool("org.apache.kafka.tools.ClusterTool", "list-endpoints", "--bootstrap-server", "BOOTSTRAP",
-                            "--include-fenced-brokers")
+        printed = self.tool(
+            "org.apache.kafka.tools.ClusterTool",
+            "list-endpoints",
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--include-fenced-brokers",
+        )
         return sorted(set(re.findall(r"\b(?:un)?fenced\b", printed)))
 
     def do_brokers(self):
@@ -203,16 +251,22 @@ class Tools(Client):
         return {"leader": leader, "replicas": list(map(int, found[2].split(",")))}
 
     def reassign(self, *words):
-        return self.tool("org.apache.kafka.tools.reassign.ReassignPartitionsCommand", "--bootstrap-server", "BOOTSTRAP",
-                         *words)
+        return self.tool(
+            "org.apache.kafka.tools.reassign.ReassignPartitionsCommand", "--bootstrap-server", "BOOTSTRAP", *words
+        )
 
     def do_reassignments(self):
         return self.reassign("--list").strip()
 
     def do_reassign_generate(self, topic, brokers):
         """Returns the replicas that the tool proposes for each partition."""
-        printed = self.reassign("--generate", "--topics-to-move-json-file", self.file_with(topics=[{"topic": topic}]),
-                                "--broker-list", ",".join(map(str, brokers)))
+        printed = self.reassign(
+            "--generate",
+            "--topics-to-move-json-file",
+            self.file_with(topics=[{"topic": topic}]),
+            "--broker-list",
+            ",".join(map(str, brokers)),
+        )
         proposed = json.loads(re.search(r"^Proposed .*\n(.*)", printed, re.M)[1])
         return [row["replicas"] for row in proposed["partitions"]]
 
@@ -223,8 +277,20 @@ class Tools(Client):
 
     def do_elect(self, kind, topic):
         """Requests an election for partition 0. Returns the sentences of the tool."""
-        return sentences(self.tool("org.apache.kafka.tools.LeaderElectionCommand", "--bootstrap-server", "BOOTSTRAP",
-                                   "--election-type", kind, "--topic", topic, "--partition", 0), topic)
+        return sentences(
+            self.tool(
+                "org.apache.kafka.tools.LeaderElectionCommand",
+                "--bootstrap-server",
+                "BOOTSTRAP",
+                "--election-type",
+                kind,
+                "--topic",
+                topic,
+                "--partition",
+                0,
+            ),
+            topic,
+        )
 
     def transactions(self, *words):
         """Runs `kafka-transactions`. Returns the rows of its table, each with the headings as keys."""
@@ -249,30 +315,88 @@ class Tools(Client):
         return self.transactions("abort", "--topic", topic, "--partition", 0, "--start-offset", offset)
 
     def do_log_dirs(self, topic, broker):
-        printed = self.tool("org.apache.kafka.tools.LogDirsCommand", "--bootstrap-server", "BOOTSTRAP", "--describe", "--topic-list", topic)
+        printed = self.tool(
+            "org.apache.kafka.tools.LogDirsCommand",
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--describe",
+            "--topic-list",
+            topic,
+        )
         [found] = [json.loads(line) for line in printed.splitlines() if line.startswith("{")]
         dirs = found["brokers"][0]["logDirs"]
         return {"dirs": len(dirs), "has_size": sum(p["size"] for d in dirs for p in d["partitions"]) > 0}
 
     def do_perf(self, topic, count, size):
-        printed = self.tool("org.apache.kafka.tools.ProducerPerformance", "--topic", topic, "--num-records", count, "--record-size",
-                            size, "--throughput", -1, "--bootstrap-server", "BOOTSTRAP")
+        printed = self.tool(
+            "org.apache.kafka.tools.ProducerPerformance",
+            "--topic",
+            topic,
+            "--num-records",
+            count,
+            "--record-size",
+            size,
+            "--throughput",
+            -1,
+            "--bootstrap-server",
+            "BOOTSTRAP",
+        )
         return {"sent": int(re.search(r"^(\d+) records sent, .*99th", printed, re.M)[1])}
 
-    def do_produce(self, topic, count, seed, base, partitions, codec="none", profile="text", acks="all", idempotent=True):
-        lines = "".join("%s\t%s\n" % tuple(part.decode() for part in record(seed, index, base, partitions, "text")[:2])
-                        for index in range(count))
-        self.tool("org.apache.kafka.tools.ConsoleProducer", "--bootstrap-server", "BOOTSTRAP", "--topic", topic, "--compression-codec",
-                  codec, "--reader-property", "parse.key=true", "--reader-property", "key.separator=\t", "--command-property",
-                  f"acks={acks}", "--command-property", f"enable.idempotence={'true' if idempotent else 'false'}", input=lines)
+    def do_produce(
+        self, topic, count, seed, base, partitions, codec="none", profile="text", acks="all", idempotent=True
+    ):
+        lines = "".join(
+            "%s\t%s\n" % tuple(part.decode() for part in record(seed, index, base, partitions, "text")[:2])
+            for index in range(count)
+        )
+        self.tool(
+            "org.apache.kafka.tools.ConsoleProducer",
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--topic",
+            topic,
+            "--compression-codec",
+            codec,
+            "--reader-property",
+            "parse.key=true",
+            "--reader-property",
+            "key.separator=\t",
+            "--command-property",
+            f"acks={acks}",
+            "--command-property",
+            f"enable.idempotence={'true' if idempotent else 'false'}",
+            input=lines,
+        )
         return {"acked": count}
 
     def consume(self, topic, partition, offset, count, wait_ms=20000, options=()):
-        shown = [word for name in ("timestamp", "offset", "key") for word in ("--formatter-property", f"print.{name}=true")]
-        printed = self.tool("org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", "BOOTSTRAP", "--topic", topic,
-                            "--partition", partition, "--offset", offset, "--max-messages", count, "--timeout-ms", wait_ms, *shown, *options)
-        return [(kind, int(time_ms), int(at), key, value) for kind, time_ms, at, key, value in
-                re.findall(r"^(\w+):(\d+)\tOffset:(\d+)\t([^\t\n]*)\t(.*)$", printed, re.M)]
+        shown = [
+            word for name in ("timestamp", "offset", "key") for word in ("--formatter-property", f"print.{name}=true")
+        ]
+        printed = self.tool(
+            "org.apache.kafka.tools.consumer.ConsoleConsumer",
+            "--bootstrap-server",
+            "BOOTSTRAP",
+            "--topic",
+            topic,
+            "--partition",
+            partition,
+            "--offset",
+            offset,
+            "--max-messages",
+            count,
+            "--timeout-ms",
+            wait_ms,
+            *shown,
+            *options,
+        )
+        return [
+            (kind, int(time_ms), int(at), key, value)
+            for kind, time_ms, at, key, value in re.findall(
+                r"^(\w+):(\d+)\tOffset:(\d+)\t([^\t\n]*)\t(.*)$", printed, re.M
+            )
+        ]
 
     def do_read(self, topic, partitions, dump=None):
         digests = Digests(partitions, dump)
@@ -297,7 +421,11 @@ class Tools(Client):
         if not found:
             return None
         kind, time_ms, at, _, _ = found[0]
-        return {"offset": at, "time_type": {"CreateTime": "create", "LogAppendTime": "append"}[kind], "timestamp": time_ms}
+        return {
+            "offset": at,
+            "time_type": {"CreateTime": "create", "LogAppendTime": "append"}[kind],
+            "timestamp": time_ms,
+        }
 
 
 def sentences(printed, topic):
@@ -316,13 +444,21 @@ def kinds(installed):
     Unavailable.
     """
     python = lambda module: (Client, [installed.python(), "-m", f"harness.hosts.{module}"], None)
-    java = lambda kind: (kind, ["java", "-Xmx512M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", installed.java(), "JavaClient"], None)
+    java = lambda kind: (
+        kind,
+        ["java", "-Xmx512M", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", installed.java(), "JavaClient"],
+        None,
+    )
     return {
         "confluent-kafka": lambda: python("confluent"),
         "kafka-python": lambda: python("kafka_python"),
         "aiokafka": lambda: python("aiokafka"),
         "kafka-clients": lambda: java(Client),
-        "kafkajs": lambda: (Client, ["node", os.path.join(install.HOSTS, "kafkajs.js")], {"NODE_PATH": installed.node()}),
+        "kafkajs": lambda: (
+            Client,
+            ["node", os.path.join(install.HOSTS, "kafkajs.js")],
+            {"NODE_PATH": installed.node()},
+        ),
         "kafka-go": lambda: (Client, [installed.go()], None),
         "kcat": lambda: (Client, ["python3", "-m", "harness.hosts.kcat", install.need("kcat")], None),
         "kafka-tools": lambda: java(Tools),

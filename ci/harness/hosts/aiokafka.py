@@ -1,4 +1,5 @@
 """aiokafka. Arguments: bootstrap address."""
+
 import asyncio
 import sys
 import threading
@@ -23,7 +24,9 @@ BOOTSTRAP = sys.argv[1]
 
 def blocking(method):
     """Makes a coroutine block the calling thread."""
-    return lambda self, *words, **arguments: asyncio.run_coroutine_threadsafe(method(self, *words, **arguments), self.loop).result()
+    return lambda self, *words, **arguments: asyncio.run_coroutine_threadsafe(
+        method(self, *words, **arguments), self.loop
+    ).result()
 
 
 ASSIGNORS = {"range": RangePartitionAssignor, "roundrobin": RoundRobinPartitionAssignor}
@@ -63,9 +66,18 @@ class Member:
     async def run(self, closing):
         settings = self.settings
         self.consumer = AIOKafkaConsumer(
-            bootstrap_servers=BOOTSTRAP, group_id=settings["group"], client_id=settings["name"], enable_auto_commit=False,
-            auto_offset_reset="earliest", session_timeout_ms=settings["session_ms"], heartbeat_interval_ms=500, fetch_max_wait_ms=100, metadata_max_age_ms=2000,
-            group_instance_id=settings.get("instance"), partition_assignment_strategy=(ASSIGNORS[settings.get("assignor") or "range"],))
+            bootstrap_servers=BOOTSTRAP,
+            group_id=settings["group"],
+            client_id=settings["name"],
+            enable_auto_commit=False,
+            auto_offset_reset="earliest",
+            session_timeout_ms=settings["session_ms"],
+            heartbeat_interval_ms=500,
+            fetch_max_wait_ms=100,
+            metadata_max_age_ms=2000,
+            group_instance_id=settings.get("instance"),
+            partition_assignment_strategy=(ASSIGNORS[settings.get("assignor") or "range"],),
+        )
         self.consumer.subscribe(settings["topics"], listener=Listener(self))
         await self.consumer.start()
         committed_at = time.monotonic()
@@ -111,7 +123,9 @@ class Verbs(Members):
 
     @blocking
     async def do_create(self, topic, partitions, replicas=1, configs=None):
-        found = await (await self.admin()).create_topics([NewTopic(topic, partitions, replicas, topic_configs=configs or {})])
+        found = await (await self.admin()).create_topics(
+            [NewTopic(topic, partitions, replicas, topic_configs=configs or {})]
+        )
         refuse(found.topic_errors[0])
 
     @blocking
@@ -127,8 +141,12 @@ class Verbs(Members):
         [found] = await (await self.admin()).describe_topics([topic])
         if found["error_code"]:
             raise Refused(found["error_code"], "describe")
-        return {"partitions": [{"id": p["partition"], "leader": p["leader"], "replicas": len(p["replicas"]), "isr": len(p["isr"])}
-                               for p in sorted(found["partitions"], key=lambda p: p["partition"])]}
+        return {
+            "partitions": [
+                {"id": p["partition"], "leader": p["leader"], "replicas": len(p["replicas"]), "isr": len(p["isr"])}
+                for p in sorted(found["partitions"], key=lambda p: p["partition"])
+            ]
+        }
 
     @blocking
     async def do_grow(self, topic, partitions):
@@ -144,7 +162,9 @@ class Verbs(Members):
 
     @blocking
     async def do_config_replace(self, topic, name, value):
-        [found] = await (await self.admin()).alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {name: value})])
+        [found] = await (await self.admin()).alter_configs(
+            [ConfigResource(ConfigResourceType.TOPIC, topic, {name: value})]
+        )
         code, message, *_ = found.resources[0]
         refuse((topic, code, message))
 
@@ -173,20 +193,33 @@ class Verbs(Members):
     @blocking
     async def do_cluster(self):
         found = await (await self.admin()).describe_cluster()
-        return {"brokers": len(found["brokers"]), "controller_is_a_broker": found["controller_id"] in
-                [b["node_id"] for b in found["brokers"]], "has_id": bool(found["cluster_id"])}
+        return {
+            "brokers": len(found["brokers"]),
+            "controller_is_a_broker": found["controller_id"] in [b["node_id"] for b in found["brokers"]],
+            "has_id": bool(found["cluster_id"]),
+        }
 
     @blocking
-    async def do_produce(self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False):
-        producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, compression_type=None if codec == "none" else codec, linger_ms=20,
-                                    max_batch_size=100_000, acks="all" if acks == "all" else int(acks),
-                                    enable_idempotence=idempotent)
+    async def do_produce(
+        self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False
+    ):
+        producer = AIOKafkaProducer(
+            bootstrap_servers=BOOTSTRAP,
+            compression_type=None if codec == "none" else codec,
+            linger_ms=20,
+            max_batch_size=100_000,
+            acks="all" if acks == "all" else int(acks),
+            enable_idempotence=idempotent,
+        )
         await producer.start()
         futures = []
         for index in range(count):
             key, value, headers, timestamp, partition = record(seed, index, base, partitions, profile)
-            futures.append(await producer.send(topic, value=value, key=key, headers=headers, partition=partition,
-                                               timestamp_ms=timestamp))
+            futures.append(
+                await producer.send(
+                    topic, value=value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp
+                )
+            )
         await producer.stop()
         for future in futures:
             await future
@@ -197,16 +230,22 @@ class Verbs(Members):
         producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, max_request_size=10_000_000, request_timeout_ms=8000)
         await producer.start()
         try:
-            placed = await asyncio.wait_for(producer.send_and_wait(topic, value=b"x" * size, partition=partition,
-                                                                   timestamp_ms=timestamp or None), 20)
+            placed = await asyncio.wait_for(
+                producer.send_and_wait(topic, value=b"x" * size, partition=partition, timestamp_ms=timestamp or None),
+                20,
+            )
             return {"partition": placed.partition, "offset": placed.offset}
         finally:
             await asyncio.wait_for(producer.stop(), 10)
 
     @blocking
     async def do_transaction_init(self, name, id, codec="none", timeout_ms=60_000, **_):
-        self.producers[name] = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=id, transaction_timeout_ms=timeout_ms,
-                                                compression_type=None if codec == "none" else codec)
+        self.producers[name] = AIOKafkaProducer(
+            bootstrap_servers=BOOTSTRAP,
+            transactional_id=id,
+            transaction_timeout_ms=timeout_ms,
+            compression_type=None if codec == "none" else codec,
+        )
         await asyncio.wait_for(self.producers[name].start(), 20)
 
     @blocking
@@ -236,8 +275,13 @@ class Verbs(Members):
 
     @blocking
     async def do_values(self, topic, isolation, last):
-        async with AIOKafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, isolation_level=isolation, auto_offset_reset="earliest",
-                                    fetch_max_wait_ms=100) as consumer:
+        async with AIOKafkaConsumer(
+            topic,
+            bootstrap_servers=BOOTSTRAP,
+            isolation_level=isolation,
+            auto_offset_reset="earliest",
+            fetch_max_wait_ms=100,
+        ) as consumer:
             found = []
             while not found or found[-1][1] != last:
                 message = await asyncio.wait_for(consumer.getone(), 30)
@@ -251,14 +295,22 @@ class Verbs(Members):
 
     @blocking
     async def do_read_as(self, login, topic, group):
-        async with AIOKafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest",
-                                    enable_auto_commit=False, **secured(login)) as consumer:
+        async with AIOKafkaConsumer(
+            topic,
+            bootstrap_servers=BOOTSTRAP,
+            group_id=group,
+            auto_offset_reset="earliest",
+            enable_auto_commit=False,
+            **secured(login),
+        ) as consumer:
             message = await asyncio.wait_for(consumer.getone(), 30)
             await consumer.commit()
             return message.value.decode()
 
     def consumer(self, **settings):
-        return AIOKafkaConsumer(**settings, bootstrap_servers=BOOTSTRAP, group_id=None, enable_auto_commit=False, auto_offset_reset="none")
+        return AIOKafkaConsumer(
+            **settings, bootstrap_servers=BOOTSTRAP, group_id=None, enable_auto_commit=False, auto_offset_reset="none"
+        )
 
     @blocking
     async def do_read(self, topic, partitions, dump=None):
@@ -288,8 +340,11 @@ class Verbs(Members):
             consumer.assign([place])
             consumer.seek(place, offset)
             found = await asyncio.wait_for(consumer.getone(place), 20)
-            return {"offset": found.offset, "time_type": {0: "create", 1: "append"}[found.timestamp_type],
-                    "timestamp": found.timestamp}
+            return {
+                "offset": found.offset,
+                "time_type": {0: "create", 1: "append"}[found.timestamp_type],
+                "timestamp": found.timestamp,
+            }
         finally:
             await consumer.stop()
 

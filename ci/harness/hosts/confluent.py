@@ -1,4 +1,5 @@
 """confluent-kafka, which uses librdkafka. Arguments: bootstrap address."""
+
 import contextlib
 import functools
 import sys
@@ -7,7 +8,16 @@ import time
 
 import confluent_kafka
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewPartitions,
+    NewTopic,
+    OffsetSpec,
+    ResourceType,
+)
 
 from harness import logins
 from harness.hosts.member import POLL_S, Members, parts_of, place_of
@@ -24,8 +34,13 @@ REJOINED = (KafkaError.ILLEGAL_GENERATION, KafkaError.REBALANCE_IN_PROGRESS)
 
 
 def configuration(settings):
-    found = {**COMMON, "group.id": settings.get("group", "in-no-group"), "enable.auto.commit": False,
-             "auto.offset.reset": "earliest", "client.id": settings["name"]}
+    found = {
+        **COMMON,
+        "group.id": settings.get("group", "in-no-group"),
+        "enable.auto.commit": False,
+        "auto.offset.reset": "earliest",
+        "client.id": settings["name"],
+    }
     is_hasty = not settings.get("has_defaults")
     if is_hasty:
         found |= {"fetch.wait.max.ms": 100, "reconnect.backoff.max.ms": 500, "topic.metadata.refresh.interval.ms": 5000}
@@ -35,7 +50,9 @@ def configuration(settings):
         # Only for the classic protocol. In the new protocol the broker sets the session timeout.
         found |= {"session.timeout.ms": settings["session_ms"], "heartbeat.interval.ms": 500}
         if settings.get("assignor"):
-            found["partition.assignment.strategy"] = {"cooperative": "cooperative-sticky"}.get(settings["assignor"], settings["assignor"])
+            found["partition.assignment.strategy"] = {"cooperative": "cooperative-sticky"}.get(
+                settings["assignor"], settings["assignor"]
+            )
     if settings.get("instance"):
         found["group.instance.id"] = settings["instance"]
     return found
@@ -47,8 +64,11 @@ class Verbs(Members):
         return AdminClient(COMMON)
 
     def do_hello(self):
-        return {"name": "confluent-kafka", "version": f"{confluent_kafka.version()} (librdkafka {confluent_kafka.libversion()[0]})",
-                "codecs": ["gzip", "snappy", "lz4", "zstd"]}
+        return {
+            "name": "confluent-kafka",
+            "version": f"{confluent_kafka.version()} (librdkafka {confluent_kafka.libversion()[0]})",
+            "codecs": ["gzip", "snappy", "lz4", "zstd"],
+        }
 
     def do_create(self, topic, partitions, replicas=1, configs=None):
         new = NewTopic(topic, num_partitions=partitions, replication_factor=replicas, config=configs or {})
@@ -62,8 +82,12 @@ class Verbs(Members):
 
     def do_describe(self, topic):
         found = only(self.admin.describe_topics(confluent_kafka.TopicCollection([topic]))).result(WAIT_S)
-        return {"partitions": [{"id": p.id, "leader": p.leader.id, "replicas": len(p.replicas), "isr": len(p.isr)}
-                               for p in found.partitions]}
+        return {
+            "partitions": [
+                {"id": p.id, "leader": p.leader.id, "replicas": len(p.replicas), "isr": len(p.isr)}
+                for p in found.partitions
+            ]
+        }
 
     def do_grow(self, topic, partitions):
         only(self.admin.create_partitions([NewPartitions(topic, partitions)])).result(WAIT_S)
@@ -79,10 +103,16 @@ class Verbs(Members):
         only(self.admin.incremental_alter_configs([resource])).result(WAIT_S)
 
     def do_config_replace(self, topic, name, value):
-        only(self.admin.alter_configs([ConfigResource(ResourceType.TOPIC, topic, set_config={name: value})])).result(WAIT_S)
+        only(self.admin.alter_configs([ConfigResource(ResourceType.TOPIC, topic, set_config={name: value})])).result(
+            WAIT_S
+        )
 
     def do_delete_records(self, topic, partition, before):
-        return {"low": only(self.admin.delete_records([TopicPartition(topic, partition, before)])).result(WAIT_S).low_watermark}
+        return {
+            "low": only(self.admin.delete_records([TopicPartition(topic, partition, before)]))
+            .result(WAIT_S)
+            .low_watermark
+        }
 
     def do_offset(self, topic, partition, at):
         spec = {"earliest": OffsetSpec.earliest, "latest": OffsetSpec.latest, "max": OffsetSpec.max_timestamp}
@@ -91,12 +121,24 @@ class Verbs(Members):
 
     def do_cluster(self):
         found = self.admin.describe_cluster().result(WAIT_S)
-        return {"brokers": len(found.nodes), "controller_is_a_broker": found.controller.id in [n.id for n in found.nodes],
-                "has_id": bool(found.cluster_id)}
+        return {
+            "brokers": len(found.nodes),
+            "controller_is_a_broker": found.controller.id in [n.id for n in found.nodes],
+            "has_id": bool(found.cluster_id),
+        }
 
-    def do_produce(self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False):
-        settings = {**COMMON, "partitioner": "murmur2_random", "compression.type": codec, "linger.ms": 20,
-                    "acks": acks, "enable.idempotence": idempotent, "queue.buffering.max.messages": 1_000_000}
+    def do_produce(
+        self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False
+    ):
+        settings = {
+            **COMMON,
+            "partitioner": "murmur2_random",
+            "compression.type": codec,
+            "linger.ms": 20,
+            "acks": acks,
+            "enable.idempotence": idempotent,
+            "queue.buffering.max.messages": 1_000_000,
+        }
         producer = Producer(settings)
         failures, delivered = [], [0]
 
@@ -109,19 +151,29 @@ class Verbs(Members):
         for index in range(count):
             key, value, headers, timestamp, partition = record(seed, index, base, partitions, profile)
             extra = {} if partition is None else {"partition": partition}
-            producer.produce(topic, value=value, key=key, headers=headers, timestamp=timestamp or 0, on_delivery=done, **extra)
+            producer.produce(
+                topic, value=value, key=key, headers=headers, timestamp=timestamp or 0, on_delivery=done, **extra
+            )
             if index % 1000 == 0:
                 producer.poll(0)
         left = producer.flush(90)
         if failures or left:
-            raise Refused(failures[0].code() if failures else None, f"{len(failures)} failed, {left} left, {failures[:1]}")
+            raise Refused(
+                failures[0].code() if failures else None, f"{len(failures)} failed, {left} left, {failures[:1]}"
+            )
         return {"acked": delivered[0]}
 
     def do_send(self, topic, partition=None, size=10, timestamp=0):
         producer = Producer({**COMMON, "message.timeout.ms": 8000, "message.max.bytes": 10_000_000})
         responses = []
         extra = {} if partition is None else {"partition": partition}
-        producer.produce(topic, value=b"x" * size, timestamp=timestamp, on_delivery=lambda *response: responses.append(response), **extra)
+        producer.produce(
+            topic,
+            value=b"x" * size,
+            timestamp=timestamp,
+            on_delivery=lambda *response: responses.append(response),
+            **extra,
+        )
         producer.flush(20)
         error, message = responses[0]
         if error:
@@ -133,7 +185,9 @@ class Verbs(Members):
         return {}
 
     def do_transaction_init(self, name, id, codec="none", timeout_ms=60_000, **_):
-        producer = Producer({**COMMON, "transactional.id": id, "compression.type": codec, "transaction.timeout.ms": timeout_ms})
+        producer = Producer(
+            {**COMMON, "transactional.id": id, "compression.type": codec, "transaction.timeout.ms": timeout_ms}
+        )
         # Without a connection, the library looks for the coordinator again only after 500 ms.
         producer.list_topics(timeout=WAIT_S)
         producer.init_transactions(WAIT_S)
@@ -154,7 +208,9 @@ class Verbs(Members):
 
     def do_transaction_offset(self, name, group, input, offset):
         consumer = Consumer({**COMMON, "group.id": group})
-        self.producers[name].send_offsets_to_transaction([TopicPartition(input, 0, offset)], consumer.consumer_group_metadata(), WAIT_S)
+        self.producers[name].send_offsets_to_transaction(
+            [TopicPartition(input, 0, offset)], consumer.consumer_group_metadata(), WAIT_S
+        )
         consumer.close()
 
     def do_transaction_commit(self, name):
@@ -201,7 +257,9 @@ class Verbs(Members):
             raise KafkaException(outcomes[0])
 
     def do_read_as(self, login, topic, group):
-        consumer = Consumer({**secured(login), "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False})
+        consumer = Consumer(
+            {**secured(login), "group.id": group, "auto.offset.reset": "earliest", "enable.auto.commit": False}
+        )
         consumer.subscribe([topic])
         message = consumer.poll(WAIT_S)
         if message is None or message.error():
@@ -211,8 +269,16 @@ class Verbs(Members):
         return message.value().decode()
 
     def consumer(self, more=None):
-        return Consumer({**COMMON, "group.id": "never-joined", "enable.auto.commit": False,
-                         "auto.offset.reset": "error", "allow.auto.create.topics": False, **(more or {})})
+        return Consumer(
+            {
+                **COMMON,
+                "group.id": "never-joined",
+                "enable.auto.commit": False,
+                "auto.offset.reset": "error",
+                "allow.auto.create.topics": False,
+                **(more or {}),
+            }
+        )
 
     def do_read(self, topic, partitions, dump=None):
         consumer, digests = self.consumer(), Digests(partitions, dump)
@@ -224,8 +290,14 @@ class Verbs(Members):
             for message in consumer.consume(5000, 1.0):
                 if message.error():
                     raise KafkaException(message.error())
-                digests.add(message.partition(), message.offset(), message.key(), message.value(), message.headers(),
-                            message.timestamp()[1])
+                digests.add(
+                    message.partition(),
+                    message.offset(),
+                    message.key(),
+                    message.value(),
+                    message.headers(),
+                    message.timestamp()[1],
+                )
                 got += 1
         consumer.close()
         return digests.result()
@@ -266,7 +338,9 @@ class Verbs(Members):
                 return
             sent = time.monotonic_ns()
             try:
-                done = consumer.commit(offsets=[TopicPartition(*parts_of(place), at) for place, at in offsets.items()], asynchronous=False)
+                done = consumer.commit(
+                    offsets=[TopicPartition(*parts_of(place), at) for place, at in offsets.items()], asynchronous=False
+                )
                 for one in done:
                     if one.error:
                         ledger.say("refused", why=str(one.error))
@@ -296,8 +370,12 @@ class Verbs(Members):
             consumer.assign([TopicPartition(*parts_of(place), at) for place, at in settings["assign"].items()])
             ledger.owns(settings["assign"])
         else:
-            consumer.subscribe([settings["pattern"]] if "pattern" in settings else settings["topics"], on_assign=assigned, on_revoke=revoked,
-                               on_lost=lost)
+            consumer.subscribe(
+                [settings["pattern"]] if "pattern" in settings else settings["topics"],
+                on_assign=assigned,
+                on_revoke=revoked,
+                on_lost=lost,
+            )
         committed_at = time.monotonic()
         while not closing.is_set():
             wait_s = POLL_S
@@ -328,14 +406,27 @@ class Stream:
     """The producer and the consumer of ci/tests/cluster. stream_ledger.py describes their ledger."""
 
     def __init__(self, topic, partitions, turn_ms, ledger, timeout_ms, producer=(), consumer=(), has_defaults=False):
-        self.topic, self.partitions, self.turn_s, self.ledger = topic, range(partitions), turn_ms / 1000, open(ledger, "ab", buffering=0)
+        self.topic, self.partitions, self.turn_s, self.ledger = (
+            topic,
+            range(partitions),
+            turn_ms / 1000,
+            open(ledger, "ab", buffering=0),
+        )
         self.turns, self.ending = 0, threading.Event()
         # A successful connection does not reset this back-off. It would grow to 10 s over the rounds.
         hasty = {} if has_defaults else {"reconnect.backoff.max.ms": 500}
         common = {**COMMON, **hasty}
         early = {"socket.timeout.ms": timeout_ms} if timeout_ms else {}
         self.producer = Producer({**common, **early, "enable.idempotence": True, **dict(producer)})
-        self.consumer = Consumer({**common, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error", **dict(consumer)})
+        self.consumer = Consumer(
+            {
+                **common,
+                "group.id": "never-joined",
+                "enable.auto.commit": False,
+                "auto.offset.reset": "error",
+                **dict(consumer),
+            }
+        )
         self.producing = threading.Thread(target=self.produce, daemon=True)
         self.producing.start()
         threading.Thread(target=self.consume, daemon=True).start()
@@ -343,7 +434,12 @@ class Stream:
     def produce(self):
         while not self.ending.is_set():
             for partition in self.partitions:
-                self.producer.produce(self.topic, b"%d" % self.turns, partition=partition, on_delivery=functools.partial(self.note, "acked"))
+                self.producer.produce(
+                    self.topic,
+                    b"%d" % self.turns,
+                    partition=partition,
+                    on_delivery=functools.partial(self.note, "acked"),
+                )
             self.turns += 1
             due = time.monotonic() + self.turn_s
             while (left_s := due - time.monotonic()) > 0.001:
@@ -358,7 +454,11 @@ class Stream:
 
     def note(self, event, error, message):
         offset = -1 if message.offset() is None else message.offset()
-        line = f"failed {error}" if error else f"{event} {message.partition()} {int(message.value())} {offset} {time.monotonic_ns()}"
+        line = (
+            f"failed {error}"
+            if error
+            else f"{event} {message.partition()} {int(message.value())} {offset} {time.monotonic_ns()}"
+        )
         self.ledger.write(f"{line}\n".encode())
 
 

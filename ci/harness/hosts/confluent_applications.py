@@ -1,4 +1,5 @@
 """The applications of confluent-kafka. ci/programs/nemesis/topic_restore/applications.py defines their interface."""
+
 import functools
 import itertools
 import os
@@ -10,8 +11,10 @@ import traceback
 from confluent_kafka import AcknowledgeType, Consumer, KafkaException, Producer, ShareConsumer, TopicPartition
 
 POLL_S, TURN_S = 0.2, 0.1
-PROTOCOLS = {"consumer": {"group.protocol": "consumer"},
-             "cooperative": {"partition.assignment.strategy": "cooperative-sticky"}}
+PROTOCOLS = {
+    "consumer": {"group.protocol": "consumer"},
+    "cooperative": {"partition.assignment.strategy": "cooperative-sticky"},
+}
 
 
 class Applications:

@@ -1,11 +1,20 @@
 """The transactor of librdkafka, which uses protocol 1. transactors.py defines the modes."""
+
 import itertools
 import json
 import signal
 import sys
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, ShareConsumer, TopicPartition
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 
 from harness import logins
 
@@ -16,8 +25,13 @@ LAG_S, POLL_S, COMMIT_S_MAX = 3, 1, 10
 
 def main():
     bootstrap, mode, *words = sys.argv[1:]
-    settings = {"bootstrap.servers": bootstrap, "socket.timeout.ms": REQUEST_TIMEOUT_MS, "reconnect.backoff.max.ms": 500,
-                "socket.connection.setup.timeout.ms": CONNECT_TIMEOUT_MS, **logins.librdkafka()}
+    settings = {
+        "bootstrap.servers": bootstrap,
+        "socket.timeout.ms": REQUEST_TIMEOUT_MS,
+        "reconnect.backoff.max.ms": 500,
+        "socket.connection.setup.timeout.ms": CONNECT_TIMEOUT_MS,
+        **logins.librdkafka(),
+    }
     try:
         {"drive": drive, "read": read, "lag": lag, "copy": copy, "work": work}[mode](settings, *words)
     except KafkaException as error:
@@ -46,8 +60,14 @@ class Driver:
         self.settings, self.producer, self.refusals = settings, None, []
 
     def init(self, transactional_id, timeout_ms):
-        self.producer = Producer({**self.settings, "transactional.id": transactional_id, "transaction.timeout.ms": timeout_ms,
-                                  "debug": "eos"})
+        self.producer = Producer(
+            {
+                **self.settings,
+                "transactional.id": transactional_id,
+                "transaction.timeout.ms": timeout_ms,
+                "debug": "eos",
+            }
+        )
         self.producer.init_transactions(COMMAND_S_MAX)
 
     def begin(self):
@@ -55,7 +75,9 @@ class Driver:
         self.producer.begin_transaction()
 
     def send(self, topic, partition, key, value):
-        self.producer.produce(topic, value, key, int(partition), on_delivery=lambda error, _: error and self.refusals.append(error))
+        self.producer.produce(
+            topic, value, key, int(partition), on_delivery=lambda error, _: error and self.refusals.append(error)
+        )
 
     def flush(self):
         if self.producer.flush(COMMAND_S_MAX):
@@ -77,8 +99,15 @@ class Driver:
 
 
 def consumer_of(settings, group):
-    return Consumer({**settings, "group.id": group, "isolation.level": "read_committed", "enable.auto.commit": False,
-                     "auto.offset.reset": "earliest"})
+    return Consumer(
+        {
+            **settings,
+            "group.id": group,
+            "isolation.level": "read_committed",
+            "enable.auto.commit": False,
+            "auto.offset.reset": "earliest",
+        }
+    )
 
 
 def read(settings, *topics):
@@ -89,7 +118,9 @@ def read(settings, *topics):
 
 
 def lag(settings, *topics):
-    consumer = Consumer({"bootstrap.servers": settings["bootstrap.servers"], "group.id": "lagging", **logins.librdkafka()})
+    consumer = Consumer(
+        {"bootstrap.servers": settings["bootstrap.servers"], "group.id": "lagging", **logins.librdkafka()}
+    )
     assign_all(consumer, topics)
     while True:
         time.sleep(LAG_S)
@@ -98,8 +129,13 @@ def lag(settings, *topics):
 
 
 def assign_all(consumer, topics):
-    consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for topic in topics
-                     for index in consumer.list_topics(topic, COMMAND_S_MAX).topics[topic].partitions])
+    consumer.assign(
+        [
+            TopicPartition(topic, index, OFFSET_BEGINNING)
+            for topic in topics
+            for index in consumer.list_topics(topic, COMMAND_S_MAX).topics[topic].partitions
+        ]
+    )
 
 
 def show(message):
@@ -137,8 +173,11 @@ def copy(settings, transactional_id, group, source, target):
     driver.init(transactional_id, COPY_TIMEOUT_MS)
     consumer = consumer_of({**settings, "group.instance.id": transactional_id}, group)
     # After a rebalance, the consumer begins again at the group's offsets.
-    consumer.subscribe([source], on_revoke=lambda *_: messages.clear(),
-                       on_assign=lambda _, assigned: print("assigned", assigned, file=sys.stderr, flush=True))
+    consumer.subscribe(
+        [source],
+        on_revoke=lambda *_: messages.clear(),
+        on_assign=lambda _, assigned: print("assigned", assigned, file=sys.stderr, flush=True),
+    )
     for count in itertools.count(1):
         messages.clear()
         while not messages:
@@ -154,8 +193,9 @@ def copy(settings, transactional_id, group, source, target):
         ends = {message.partition(): message.offset() + 1 for message in messages}
         # This call can hang beyond its timeout (docs/reference/guarantees.md). The alarm then ends the process.
         signal.alarm(2 * COPY_TIMEOUT_MS // 1000)
-        driver.producer.send_offsets_to_transaction([TopicPartition(source, *end) for end in ends.items()],
-                                                    consumer.consumer_group_metadata(), COMMAND_S_MAX)
+        driver.producer.send_offsets_to_transaction(
+            [TopicPartition(source, *end) for end in ends.items()], consumer.consumer_group_metadata(), COMMAND_S_MAX
+        )
         signal.alarm(0)
         if count % COPY_ABORTS_EVERY:
             driver.producer.commit_transaction(COMMAND_S_MAX)

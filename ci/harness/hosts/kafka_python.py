@@ -1,4 +1,5 @@
 """kafka-python. Arguments: bootstrap address."""
+
 import functools
 import logging
 import re
@@ -30,7 +31,11 @@ logging.getLogger("kafka.coordinator").setLevel(logging.INFO)
 # If a join does not end within a poll, the client begins a new one. A leader that joins twice makes all members rejoin.
 POLL_MS = 1000
 
-ASSIGNORS = {"range": RangePartitionAssignor, "roundrobin": RoundRobinPartitionAssignor, "cooperative": CooperativeStickyAssignor}
+ASSIGNORS = {
+    "range": RangePartitionAssignor,
+    "roundrobin": RoundRobinPartitionAssignor,
+    "cooperative": CooperativeStickyAssignor,
+}
 
 
 class Listener(AsyncConsumerRebalanceListener):
@@ -42,7 +47,9 @@ class Listener(AsyncConsumerRebalanceListener):
         self.consumer, self.ledger = consumer, ledger
 
     async def on_partitions_assigned(self, assigned):
-        self.ledger.owns(self.ledger.owned | {place_of(*p) for p in assigned}, self.consumer.group_metadata().generation_id)
+        self.ledger.owns(
+            self.ledger.owned | {place_of(*p) for p in assigned}, self.consumer.group_metadata().generation_id
+        )
 
     async def on_partitions_revoked(self, revoked):
         gone = {place_of(*p) for p in revoked}
@@ -72,7 +79,9 @@ class Verbs(Members):
         return {"name": "kafka-python", "version": kafka.__version__, "codecs": ["gzip", "snappy", "lz4", "zstd"]}
 
     def do_create(self, topic, partitions, replicas=1, configs=None):
-        self.admin.create_topics({topic: {"num_partitions": partitions, "replication_factor": replicas, "configs": configs or {}}})
+        self.admin.create_topics(
+            {topic: {"num_partitions": partitions, "replication_factor": replicas, "configs": configs or {}}}
+        )
 
     def do_delete(self, topic):
         self.admin.delete_topics([topic])
@@ -84,14 +93,25 @@ class Verbs(Members):
         [found] = self.admin.describe_topics([topic])
         if found["error_code"]:
             raise Refused(found["error_code"], "describe")
-        return {"partitions": [{"id": p["partition_index"], "leader": p["leader_id"], "replicas": len(p["replica_nodes"]),
-                                "isr": len(p["isr_nodes"])} for p in sorted(found["partitions"], key=lambda p: p["partition_index"])]}
+        return {
+            "partitions": [
+                {
+                    "id": p["partition_index"],
+                    "leader": p["leader_id"],
+                    "replicas": len(p["replica_nodes"]),
+                    "isr": len(p["isr_nodes"]),
+                }
+                for p in sorted(found["partitions"], key=lambda p: p["partition_index"])
+            ]
+        }
 
     def do_grow(self, topic, partitions):
         self.admin.create_partitions({topic: partitions})
 
     def do_config_get(self, topic, name):
-        found = self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)], config_filter=ConfigFilterType.ALL)
+        found = self.admin.describe_configs(
+            [ConfigResource(ConfigResourceType.TOPIC, topic)], config_filter=ConfigFilterType.ALL
+        )
         entry = found["topic"][topic][name]
         source = entry["config_source"]
         return {"value": entry["value"], "source": {"DYNAMIC_TOPIC_CONFIG": 1, "DEFAULT_CONFIG": 5}.get(source, source)}
@@ -106,8 +126,9 @@ class Verbs(Members):
         """Changes settings. The client returns refusals as text and does not raise them. Names are not checked, so that
         the broker can refuse them.
         """
-        found = self.admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, configs)], incremental=incremental,
-                                         raise_on_unknown=False)["topic"][topic]
+        found = self.admin.alter_configs(
+            [ConfigResource(ConfigResourceType.TOPIC, topic, configs)], incremental=incremental, raise_on_unknown=False
+        )["topic"][topic]
         if found != "OK":
             code = re.search(r"\[Error (\d+)\]", found)
             raise Refused(int(code[1]) if code else None, found)
@@ -117,25 +138,41 @@ class Verbs(Members):
         return {"low": found[TopicPartition(topic, partition)]["low_watermark"]}
 
     def do_offset(self, topic, partition, at):
-        spec = {"earliest": OffsetSpec.EARLIEST, "latest": OffsetSpec.LATEST, "max": OffsetSpec.MAX_TIMESTAMP}.get(at, at)
+        spec = {"earliest": OffsetSpec.EARLIEST, "latest": OffsetSpec.LATEST, "max": OffsetSpec.MAX_TIMESTAMP}.get(
+            at, at
+        )
         place = TopicPartition(topic, partition)
-        return self.admin.list_partition_offsets({place: spec if at in ("earliest", "latest", "max") else int(at)})[place].offset
+        return self.admin.list_partition_offsets({place: spec if at in ("earliest", "latest", "max") else int(at)})[
+            place
+        ].offset
 
     def do_cluster(self):
         found = self.admin.describe_cluster()
-        return {"brokers": len(found["brokers"]), "controller_is_a_broker": found["controller_id"] in
-                [b["broker_id"] for b in found["brokers"]], "has_id": bool(found["cluster_id"])}
+        return {
+            "brokers": len(found["brokers"]),
+            "controller_is_a_broker": found["controller_id"] in [b["broker_id"] for b in found["brokers"]],
+            "has_id": bool(found["cluster_id"]),
+        }
 
     def producer(self, **settings):
         return KafkaProducer(bootstrap_servers=BOOTSTRAP, **settings)
 
-    def do_produce(self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False):
-        producer = self.producer(compression_type=None if codec == "none" else codec, linger_ms=20, batch_size=65536,
-                                 acks="all" if acks == "all" else int(acks), enable_idempotence=idempotent)
+    def do_produce(
+        self, topic, count, seed, base, partitions, codec="none", profile="full", acks="all", idempotent=False
+    ):
+        producer = self.producer(
+            compression_type=None if codec == "none" else codec,
+            linger_ms=20,
+            batch_size=65536,
+            acks="all" if acks == "all" else int(acks),
+            enable_idempotence=idempotent,
+        )
         futures = []
         for index in range(count):
             key, value, headers, timestamp, partition = record(seed, index, base, partitions, profile)
-            futures.append(producer.send(topic, value=value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp))
+            futures.append(
+                producer.send(topic, value=value, key=key, headers=headers, partition=partition, timestamp_ms=timestamp)
+            )
         producer.flush(timeout=90)
         for future in futures:
             future.get(timeout=1)
@@ -143,9 +180,13 @@ class Verbs(Members):
         return {"acked": len(futures)}
 
     def do_send(self, topic, partition=None, size=10, timestamp=None):
-        producer = self.producer(max_request_size=10_000_000, max_block_ms=8000, delivery_timeout_ms=8000, request_timeout_ms=4000)
+        producer = self.producer(
+            max_request_size=10_000_000, max_block_ms=8000, delivery_timeout_ms=8000, request_timeout_ms=4000
+        )
         try:
-            placed = producer.send(topic, value=b"x" * size, partition=partition, timestamp_ms=timestamp or None).get(timeout=20)
+            placed = producer.send(topic, value=b"x" * size, partition=partition, timestamp_ms=timestamp or None).get(
+                timeout=20
+            )
             return {"partition": placed.partition, "offset": placed.offset}
         finally:
             producer.close(timeout=1)
@@ -155,8 +196,12 @@ class Verbs(Members):
         return {}
 
     def do_transaction_init(self, name, id, codec="none", timeout_ms=60_000, **_):
-        self.producers[name] = self.producer(transactional_id=id, compression_type=None if codec == "none" else codec,
-                                             transaction_timeout_ms=timeout_ms, max_block_ms=20_000)
+        self.producers[name] = self.producer(
+            transactional_id=id,
+            compression_type=None if codec == "none" else codec,
+            transaction_timeout_ms=timeout_ms,
+            max_block_ms=20_000,
+        )
         self.producers[name].init_transactions()
 
     def do_transaction_begin(self, name):
@@ -167,7 +212,9 @@ class Verbs(Members):
             future.get(30)
 
     def do_transaction_offset(self, name, group, input, offset):
-        self.producers[name].send_offsets_to_transaction({TopicPartition(input, 0): OffsetAndMetadata(offset, "", -1)}, group)
+        self.producers[name].send_offsets_to_transaction(
+            {TopicPartition(input, 0): OffsetAndMetadata(offset, "", -1)}, group
+        )
 
     def do_transaction_commit(self, name):
         self.producers[name].commit_transaction()
@@ -179,8 +226,13 @@ class Verbs(Members):
         self.producers.pop(name).close(timeout=1)
 
     def do_values(self, topic, isolation, last):
-        consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP, isolation_level=isolation, auto_offset_reset="earliest",
-                                 fetch_max_wait_ms=100, consumer_timeout_ms=30_000)
+        consumer = KafkaConsumer(
+            bootstrap_servers=BOOTSTRAP,
+            isolation_level=isolation,
+            auto_offset_reset="earliest",
+            fetch_max_wait_ms=100,
+            consumer_timeout_ms=30_000,
+        )
         consumer.assign([TopicPartition(topic, 0)])
         found = []
         try:
@@ -199,16 +251,28 @@ class Verbs(Members):
             producer.close(timeout=1)
 
     def do_read_as(self, login, topic, group):
-        consumer = KafkaConsumer(topic, bootstrap_servers=BOOTSTRAP, group_id=group, auto_offset_reset="earliest",
-                                 enable_auto_commit=False, consumer_timeout_ms=30_000, **secured(login))
+        consumer = KafkaConsumer(
+            topic,
+            bootstrap_servers=BOOTSTRAP,
+            group_id=group,
+            auto_offset_reset="earliest",
+            enable_auto_commit=False,
+            consumer_timeout_ms=30_000,
+            **secured(login),
+        )
         value = next(consumer).value
         consumer.commit()
         consumer.close()
         return value.decode()
 
     def consumer(self):
-        return KafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id=None, enable_auto_commit=False, auto_offset_reset="none",
-                             max_poll_records=5000)
+        return KafkaConsumer(
+            bootstrap_servers=BOOTSTRAP,
+            group_id=None,
+            enable_auto_commit=False,
+            auto_offset_reset="none",
+            max_poll_records=5000,
+        )
 
     def do_read(self, topic, partitions, dump=None):
         consumer, digests = self.consumer(), Digests(partitions, dump)
@@ -235,17 +299,30 @@ class Verbs(Members):
             deadline = time.monotonic() + 20
             while time.monotonic() < deadline:
                 for records in consumer.poll(timeout_ms=1000, max_records=1).values():
-                    return {"offset": records[0].offset, "time_type": {0: "create", 1: "append"}[records[0].timestamp_type],
-                            "timestamp": records[0].timestamp}
+                    return {
+                        "offset": records[0].offset,
+                        "time_type": {0: "create", 1: "append"}[records[0].timestamp_type],
+                        "timestamp": records[0].timestamp,
+                    }
             return None
         finally:
             consumer.close()
 
     def member(self, settings, ledger, closing):
-        consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id=settings["group"], client_id=settings["name"], enable_auto_commit=False,
-                                 auto_offset_reset="earliest", session_timeout_ms=settings["session_ms"], heartbeat_interval_ms=500,
-                                 fetch_max_wait_ms=100, metadata_max_age_ms=2000, reconnect_backoff_max_ms=500, group_instance_id=settings.get("instance"),
-                                 partition_assignment_strategy=(ASSIGNORS[settings.get("assignor") or "range"],))
+        consumer = KafkaConsumer(
+            bootstrap_servers=BOOTSTRAP,
+            group_id=settings["group"],
+            client_id=settings["name"],
+            enable_auto_commit=False,
+            auto_offset_reset="earliest",
+            session_timeout_ms=settings["session_ms"],
+            heartbeat_interval_ms=500,
+            fetch_max_wait_ms=100,
+            metadata_max_age_ms=2000,
+            reconnect_backoff_max_ms=500,
+            group_instance_id=settings.get("instance"),
+            partition_assignment_strategy=(ASSIGNORS[settings.get("assignor") or "range"],),
+        )
 
         def commit():
             offsets = ledger.uncommitted(ledger.owned)

@@ -15,6 +15,7 @@ time of the machine's monotonic clock (the same for all processes), and one of t
     closing  only librdkafka: the member has processed its last record, and calls close()
     refused / closed / failed
 """
+
 import json
 import os
 import threading

@@ -6,6 +6,7 @@ timestamps that are not in order. The profile `text` has only records that comma
 without null values or headers. Only the host programs in Python send the profile `odd`: keys that are no text, null and
 empty keys with null and empty values, and headers without a value or a name.
 """
+
 import hashlib
 
 PATTERN = bytes((7 * i) & 255 for i in range(256 + 60_000))
@@ -22,7 +23,9 @@ def record(seed, index, base, partitions, profile="full"):
     if profile == "text":
         return b"key-%d" % (x % 1000), b"value-%d-%d" % (index, x), [], None, None
     if profile == "odd":
-        headers = [[], [("trace", b"1"), ("trace", b"2")], [("none", None), ("empty", b""), ("", b"nameless")]][index % 3]
+        headers = [[], [("trace", b"1"), ("trace", b"2")], [("none", None), ("empty", b""), ("", b"nameless")]][
+            index % 3
+        ]
         key, value = (None, b"", b"key", b"\xff\x00")[index // 4 % 4], (None, b"", b"value", PATTERN[:2000])[index % 4]
         return key, value, headers, base + index, index % partitions
     key, partition = b"key-%d" % (x % 1000), None
@@ -31,7 +34,7 @@ def record(seed, index, base, partitions, profile="full"):
     elif index % 10 == 7:
         key = b""
     length = 60_000 if index % 5000 == 4999 else x % 200 + 1
-    value = PATTERN[x & 255:(x & 255) + length]
+    value = PATTERN[x & 255 : (x & 255) + length]
     # Only even indices have these values. They never have a null or empty key, because some clients refuse to send
     # both.
     if index % 16 == 6:
@@ -54,7 +57,7 @@ def murmur2(data):
     h = (0x9747B28C ^ length) & mask
     whole = length & ~3
     for at in range(0, whole, 4):
-        k = int.from_bytes(data[at:at + 4], "little") * 0x5BD1E995 & mask
+        k = int.from_bytes(data[at : at + 4], "little") * 0x5BD1E995 & mask
         k = (k ^ k >> 24) * 0x5BD1E995 & mask
         h = h * 0x5BD1E995 & mask ^ k
     if length > whole:
@@ -64,12 +67,14 @@ def murmur2(data):
 
 
 def content_line(offset, key, value, headers):
-    """Returns a record as a line. `-` stands for null, and an empty field for empty bytes. All bytes are hexadecimal.
-    """
+    """Returns a record as a line. `-` stands for null, and an empty field for empty bytes. All bytes are hexadecimal."""
     spelled = ";".join(
         (name if isinstance(name, bytes) else name.encode()).hex() + ":" + ("-" if data is None else data.hex())
-        for name, data in headers or ())
-    return (f"{offset} {'-' if key is None else key.hex()} {'-' if value is None else value.hex()} {spelled}\n").encode()
+        for name, data in headers or ()
+    )
+    return (
+        f"{offset} {'-' if key is None else key.hex()} {'-' if value is None else value.hex()} {spelled}\n"
+    ).encode()
 
 
 def time_line(offset, timestamp):

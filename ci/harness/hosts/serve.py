@@ -1,6 +1,7 @@
 """The loop of the host programs in Python. A host program has one client library. It reads one JSON object per line
 from stdin and prints one response per line. Its members of groups print their events between the responses (member.py).
 """
+
 import json
 import os
 import sys

@@ -1,4 +1,5 @@
 """The audit log of a node."""
+
 import json
 
 from harness.results import until

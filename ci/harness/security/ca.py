@@ -1,4 +1,5 @@
 """An operator's CA and an identity provider, both made with `openssl`."""
+
 import base64
 import http.server
 import json
@@ -24,15 +25,35 @@ class CA:
     """A CA whose certificate is in `file`."""
 
     def __init__(self, deployment, name):
-        self.deployment, self.file, self.key = deployment, deployment.path(f"{name}.pem"), deployment.path(f"{name}.key")
-        openssl("req", "-x509", *NEW_KEY, "-subj", f"/CN={name}", "-addext", "keyUsage=keyCertSign", "-keyout", self.key, "-out", self.file)
+        self.deployment, self.file, self.key = (
+            deployment,
+            deployment.path(f"{name}.pem"),
+            deployment.path(f"{name}.key"),
+        )
+        openssl(
+            "req",
+            "-x509",
+            *NEW_KEY,
+            "-subj",
+            f"/CN={name}",
+            "-addext",
+            "keyUsage=keyCertSign",
+            "-keyout",
+            self.key,
+            "-out",
+            self.file,
+        )
 
     def issue(self, name, subject=None, days=30, is_version_1=False):
         """Returns the path of a file with a new certificate for 127.0.0.1, and with its key."""
         key = self.deployment.path(f"{name}.key")
         request = openssl("req", "-new", *NEW_KEY, "-subj", subject or f"/CN={name}", "-keyout", key)
-        extensions = [] if is_version_1 else ["-extfile", self.deployment.write("extensions", "subjectAltName=IP:127.0.0.1\n")]
-        certificate = openssl("x509", "-req", "-CA", self.file, "-CAkey", self.key, "-days", days, *extensions, given=request)
+        extensions = (
+            [] if is_version_1 else ["-extfile", self.deployment.write("extensions", "subjectAltName=IP:127.0.0.1\n")]
+        )
+        certificate = openssl(
+            "x509", "-req", "-CA", self.file, "-CAkey", self.key, "-days", days, *extensions, given=request
+        )
         return self.deployment.write(f"{name}.pem", certificate + contents(key))
 
     def issue_for(self, name, seconds):
@@ -42,10 +63,29 @@ class CA:
         files = f"database={write('issued', '')}\nserial={self.deployment.path('serial')}"
         config = write("ca.conf", f"[own]\n{files}\npolicy=names\n[names]\nCN=supplied\n")
         certificate = openssl(
-            "ca", "-batch", "-notext", "-config", config, "-name", "own", "-cert", self.file, "-keyfile", self.key,
-            "-in", request, "-outdir", self.deployment.directory, "-rand_serial", "-md", "sha256",
-            "-extfile", write("extensions", "subjectAltName=IP:127.0.0.1\n"),
-            "-enddate", time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + seconds)))
+            "ca",
+            "-batch",
+            "-notext",
+            "-config",
+            config,
+            "-name",
+            "own",
+            "-cert",
+            self.file,
+            "-keyfile",
+            self.key,
+            "-in",
+            request,
+            "-outdir",
+            self.deployment.directory,
+            "-rand_serial",
+            "-md",
+            "sha256",
+            "-extfile",
+            write("extensions", "subjectAltName=IP:127.0.0.1\n"),
+            "-enddate",
+            time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() + seconds)),
+        )
         return write(f"{name}.pem", certificate + contents(key))
 
 
@@ -63,7 +103,9 @@ def trusting_all():
 
 
 def encoded(value):
-    return base64.urlsafe_b64encode(value if isinstance(value, bytes) else json.dumps(value).encode()).decode().rstrip("=")
+    return (
+        base64.urlsafe_b64encode(value if isinstance(value, bytes) else json.dumps(value).encode()).decode().rstrip("=")
+    )
 
 
 class SigningKey:
@@ -100,8 +142,11 @@ class Provider(http.server.ThreadingHTTPServer):
 
     def settings(self):
         """Returns the settings of a broker that trusts this provider."""
-        return {"sasl.oauthbearer.jwks.endpoint.url": f"http://127.0.0.1:{self.server_port}/keys", "sasl.oauthbearer.expected.issuer": ISSUER,
-                "sasl.oauthbearer.expected.audience": AUDIENCE}
+        return {
+            "sasl.oauthbearer.jwks.endpoint.url": f"http://127.0.0.1:{self.server_port}/keys",
+            "sasl.oauthbearer.expected.issuer": ISSUER,
+            "sasl.oauthbearer.expected.audience": AUDIENCE,
+        }
 
     def kill(self):
         self.shutdown()

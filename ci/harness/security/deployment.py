@@ -1,4 +1,5 @@
 """A secured deployment: a directory with a token and its CA, and the nodes that use them."""
+
 import base64
 import functools
 import http.client
@@ -52,7 +53,9 @@ class Secured:
         the completed process.
         """
         login = {"OUZEL_TOKEN_FILE": self.deployment.token_file} if login is None else login
-        return self.deployment.ouzel(*words, environment={"OUZEL_BOOTSTRAP": self.native, "OUZEL_ADMIN": self.admin, **login}, **rest)
+        return self.deployment.ouzel(
+            *words, environment={"OUZEL_BOOTSTRAP": self.native, "OUZEL_ADMIN": self.admin, **login}, **rest
+        )
 
     def run(self, *words, **rest):
         return output_of(self.command_line(*words, **rest))
@@ -138,8 +141,15 @@ class Deployment:
     def ouzel(self, *words, environment=None, lines="", within_s=brokers.COMMAND_WITHIN_S):
         """Runs an ouzel command that sees no profile and no login of the caller. Returns the completed process."""
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("OUZEL_", "XDG_"))}
-        return subprocess.run([self.binary, *map(str, words)], env={**inherited, "HOME": self.directory, **(environment or {})}, input=lines,
-                              capture_output=True, text=True, timeout=within_s, cwd=self.directory)
+        return subprocess.run(
+            [self.binary, *map(str, words)],
+            env={**inherited, "HOME": self.directory, **(environment or {})},
+            input=lines,
+            capture_output=True,
+            text=True,
+            timeout=within_s,
+            cwd=self.directory,
+        )
 
     def own(self, one):
         """Kills a broker or a program at the end of the scenario. Returns it."""
@@ -172,9 +182,14 @@ class Deployment:
 
     def librdkafka(self, broker, user=ADMIN, password=None, mechanism="SCRAM-SHA-256"):
         """Returns the settings with which librdkafka logs in."""
-        return {"bootstrap.servers": broker.bootstrap, "security.protocol": "SASL_SSL", "ssl.ca.location": self.ca_file,
-                "sasl.mechanism": mechanism, "sasl.username": user,
-                "sasl.password": password or (self.admin_password if user == ADMIN else password_of(user))}
+        return {
+            "bootstrap.servers": broker.bootstrap,
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": self.ca_file,
+            "sasl.mechanism": mechanism,
+            "sasl.username": user,
+            "sasl.password": password or (self.admin_password if user == ADMIN else password_of(user)),
+        }
 
 
 def output_of(done):

@@ -1,4 +1,5 @@
 """An idempotent producer that sends numbers during a change of the cluster, and the check that none is lost."""
+
 import threading
 
 import confluent_kafka
@@ -13,8 +14,16 @@ class Load:
 
     def __init__(self, name, topic, settings):
         self.name, self.topic, self.sent, self.acked, self.failures = name, topic, [], 0, []
-        self.producer = confluent_kafka.Producer({"client.id": name, **settings, "enable.idempotence": True, "log_level": 0,
-                                                  "reconnect.backoff.max.ms": 500, "sticky.partitioning.linger.ms": 0})
+        self.producer = confluent_kafka.Producer(
+            {
+                "client.id": name,
+                **settings,
+                "enable.idempotence": True,
+                "log_level": 0,
+                "reconnect.backoff.max.ms": 500,
+                "sticky.partitioning.linger.ms": 0,
+            }
+        )
         self.ending, self.thread = threading.Event(), threading.Thread(target=self.produce, daemon=True)
 
     def __enter__(self):

@@ -1,4 +1,5 @@
 """A stranger at the peer ports, without TLS and without the token. docs/internals/formats/peer-protocol.md has the bytes."""
+
 import contextlib
 import socket
 import struct
@@ -26,7 +27,12 @@ def is_open(node):
 def set_password(leader, other, user):
     """Poses as the node `other`, and proposes a credential to the leader of the metadata. Returns the response."""
     keys = b"".join(struct.pack("<I", len(part)) + part for part in (b"salt", bytes(64), bytes(64)))
-    commands = struct.pack("<IBBH", 1, ALTER_ACCESS, SET_CREDENTIALS, len(user)) + user.encode() + struct.pack("<IBI", 1, SHA_512, 4096) + keys
+    commands = (
+        struct.pack("<IBBH", 1, ALTER_ACCESS, SET_CREDENTIALS, len(user))
+        + user.encode()
+        + struct.pack("<IBI", 1, SHA_512, 4096)
+        + keys
+    )
     request = struct.pack("<I", len(commands)) + commands
     with connected(other) as link:
         testimony = greet_as(link, leader)
@@ -35,7 +41,11 @@ def set_password(leader, other, user):
         greet_as(link, other)
         send(link, testimony)
         send(link, bytes([PING]))
-        send(link, struct.pack("<BQBBHBII", REQUEST, 1, PROPOSE, TO_SHARD, 0, DIRECT, len(request), wire.crc32c(request)), request)
+        send(
+            link,
+            struct.pack("<BQBBHBII", REQUEST, 1, PROPOSE, TO_SHARD, 0, DIRECT, len(request), wire.crc32c(request)),
+            request,
+        )
         # The link has only one lane, so the node soon ends it.
         with contextlib.suppress(ConnectionError):
             while (message := receive(link))[0] != RESPONSE:
@@ -63,7 +73,12 @@ def connected(node):
 
 
 def send(link, message, payload=b""):
-    link.write(b"OP" + struct.pack("<HIII", 3, len(message) + len(payload), len(message), wire.crc32c(message)) + message + payload)
+    link.write(
+        b"OP"
+        + struct.pack("<HIII", 3, len(message) + len(payload), len(message), wire.crc32c(message))
+        + message
+        + payload
+    )
     link.flush()
 
 

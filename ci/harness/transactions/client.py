@@ -1,4 +1,5 @@
 """A client that sends each request to the node that it belongs to, and repeats it after an error that passes."""
+
 import collections
 import itertools
 import time
@@ -101,26 +102,33 @@ class Client:
 
     def leader(self, topic, partition=0):
         """Returns the route to the leader of a partition."""
+
         def route():
             if (topic, partition) not in self.routes:
                 self.routes.update(self.leaders(topic, self.any_node()))
             return self.routes.get((topic, partition), self.any_node())
+
         return route
 
     def leaders(self, topic, address):
         """Returns (topic, partition) -> address of its leader, as the node at `address` knows them."""
         response = self.at(address).request("Metadata", 12, Topics=[{"Name": topic}], AllowAutoTopicCreation=False)
         nodes = {node["NodeId"]: f"{node['Host']}:{node['Port']}" for node in response["Brokers"]}
-        return {(topic, one["PartitionIndex"]): nodes[one["LeaderId"]]
-                for one in only(response, "Partitions") if one["LeaderId"] in nodes}
+        return {
+            (topic, one["PartitionIndex"]): nodes[one["LeaderId"]]
+            for one in only(response, "Partitions")
+            if one["LeaderId"] in nodes
+        }
 
     def coordinator(self, key, kind=OF_TRANSACTION):
         """Returns the route to the coordinator of a transactional id or of a group."""
+
         def route():
             if (kind, key) not in self.routes:
                 found = self.must(self.any_node, "FindCoordinator", 3, Key=key, KeyType=kind)
                 self.routes[kind, key] = f"{found['Host']}:{found['Port']}"
             return self.routes[kind, key]
+
         return route
 
     def create(self, partitions=1, config=None, name=None):
@@ -156,8 +164,12 @@ class Client:
     def produce_fields(self, topic, batches, name=None, acks=-1):
         """Returns the fields of a produce request. `batches` is partition -> batch."""
         rows = [{"Index": partition, "Records": batch} for partition, batch in batches.items()]
-        return {"TransactionalId": name, "Acks": acks, "TimeoutMs": wire.WITHIN_MS // 2,
-                "TopicData": [{"Name": topic, "TopicId": self.topic_ids.get(topic), "PartitionData": rows}]}
+        return {
+            "TransactionalId": name,
+            "Acks": acks,
+            "TimeoutMs": wire.WITHIN_MS // 2,
+            "TopicData": [{"Name": topic, "TopicId": self.topic_ids.get(topic), "PartitionData": rows}],
+        }
 
     def produce(self, topic, batch, partition=0, name=None, version=11):
         """Returns the error and the offset of a batch."""
@@ -197,8 +209,12 @@ class Client:
 
     def read(self, topic, partition=0, offset=0, **rest):
         """Returns the records that a consumer delivers now."""
-        return [record for response in self.responses(topic, partition, offset, **rest)
-                for record in records.delivered(response) if record.offset >= offset]
+        return [
+            record
+            for response in self.responses(topic, partition, offset, **rest)
+            for record in records.delivered(response)
+            if record.offset >= offset
+        ]
 
     def values(self, *where, **rest):
         return [record.value and record.value.decode() for record in self.read(*where, **rest)]
@@ -234,8 +250,15 @@ class Client:
     def committed(self, group, topic, partition=0, stable=True, version=7):
         """Returns the error and the committed offset."""
         rows = [{"Name": topic, "TopicId": self.topic_ids.get(topic), "PartitionIndexes": [partition]}]
-        response = self.ask(self.coordinator(group, OF_GROUP), "OffsetFetch", version, GroupId=group, Topics=rows,
-                            Groups=[{"GroupId": group, "Topics": rows}], RequireStable=stable)
+        response = self.ask(
+            self.coordinator(group, OF_GROUP),
+            "OffsetFetch",
+            version,
+            GroupId=group,
+            Topics=rows,
+            Groups=[{"GroupId": group, "Topics": rows}],
+            RequireStable=stable,
+        )
         return error_of(response), only(response, "CommittedOffset")
 
     def stable_offset(self, group, topic, partition=0):

@@ -1,4 +1,5 @@
 """Compacted topics: their settings, their contents, and the wait for a compaction."""
+
 import itertools
 
 from harness import wire
@@ -6,8 +7,13 @@ from harness.results import until
 from harness.transactions.client import UNCOMMITTED
 
 LOOKS_PER_RECORD = 15
-COMPACTED = {"cleanup.policy": "compact", "segment.ms": 200, "max.compaction.lag.ms": 200,
-             "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 200}
+COMPACTED = {
+    "cleanup.policy": "compact",
+    "segment.ms": 200,
+    "max.compaction.lag.ms": 200,
+    "min.cleanable.dirty.ratio": 0,
+    "delete.retention.ms": 200,
+}
 
 
 def table(client, topic, **rest):
@@ -28,6 +34,7 @@ def compact(client, topic, is_done=None):
         if is_done:
             return is_done()
         return all(record.offset != first for record in client.read(topic, offset=first, isolation=UNCOMMITTED))
+
     if not until(True, has_passed):
         raise wire.Refused(
             f"compaction does not reach its goal; it keeps {table(client, topic, isolation=UNCOMMITTED)}"

@@ -1,4 +1,5 @@
 """The error codes of Kafka's protocol that the tests expect."""
+
 from harness import wire
 
 NONE = 0

@@ -1,6 +1,7 @@
 """Transactions at a high rate. Each producer encodes its requests once, and then changes only their numbers. Many
 producers take each step together, so their requests share the writes of the broker.
 """
+
 import socket
 import struct
 import time
@@ -39,7 +40,7 @@ class Call:
         end = time.monotonic() + WITHIN_S
         while True:
             response = self.next_message()
-            if len(response) == self.worker.sizes.get(self.api) and response[self.error_at:][:2] == b"\0\0":
+            if len(response) == self.worker.sizes.get(self.api) and response[self.error_at :][:2] == b"\0\0":
                 return response
             failed = schemas.errors(schemas.response(self.api, self.version, response))
             if not failed:
@@ -76,7 +77,7 @@ class Worker:
         self.produce = Call(self, client.leader(topic, partition), "Produce", fields, -35)
         self.crc_at = self.produce.frame.index(batch) + CRC_AT
         # The record, as a format for its key and its value.
-        record = batch[records.HEADER_BYTES:]
+        record = batch[records.HEADER_BYTES :]
         self.record = record.replace(b"k" * KEY_BYTES, b"%%0%dd" % KEY_BYTES).replace(
             b"v" * VALUE_BYTES, b"%%0%dd" % VALUE_BYTES
         )

@@ -1,4 +1,5 @@
 """The start of an ouzel whose leaders stay in place. A new coordinator would close the connections of producers."""
+
 import contextlib
 
 from harness import nodes

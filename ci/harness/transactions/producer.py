@@ -1,4 +1,5 @@
 """A transactional producer that a test drives request by request."""
+
 import collections
 import copy
 
@@ -7,10 +8,13 @@ from harness.transactions import records
 from harness.transactions.client import OF_GROUP, by_topic, error_of, eventually, fresh, only
 
 # The versions of each transaction protocol. Protocol 2 is KIP-890.
-VERSIONS = {protocol: {"InitProducerId": 4, "AddPartitionsToTxn": 3, "AddOffsetsToTxn": 3, **own} for protocol, own in [
-    (1, {"Produce": 11, "TxnOffsetCommit": 4, "EndTxn": 3}),
-    (2, {"Produce": 12, "TxnOffsetCommit": 5, "EndTxn": 5}),
-]}
+VERSIONS = {
+    protocol: {"InitProducerId": 4, "AddPartitionsToTxn": 3, "AddOffsetsToTxn": 3, **own}
+    for protocol, own in [
+        (1, {"Produce": 11, "TxnOffsetCommit": 4, "EndTxn": 3}),
+        (2, {"Produce": 12, "TxnOffsetCommit": 5, "EndTxn": 5}),
+    ]
+}
 PROTOCOLS = tuple(VERSIONS)
 TIMEOUT_MS = 600_000
 
@@ -107,8 +111,11 @@ class Producer:
     def try_add(self, *places):
         """Returns the error of each pair of topic and partition."""
         response = self.ask("AddPartitionsToTxn", **self.add_fields(places))
-        found = {(topic["Name"], row["PartitionIndex"]): row["PartitionErrorCode"]
-                 for topic in only(response, "ResultsByTopicV3AndBelow") for row in topic["ResultsByPartition"]}
+        found = {
+            (topic["Name"], row["PartitionIndex"]): row["PartitionErrorCode"]
+            for topic in only(response, "ResultsByTopicV3AndBelow")
+            for row in topic["ResultsByPartition"]
+        }
         return [found[place] for place in places]
 
     def try_add_group(self, group):

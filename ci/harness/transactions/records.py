@@ -1,4 +1,5 @@
 """Batches of transactions: how producers build them, and which of their records a consumer delivers."""
+
 import collections
 import itertools
 import struct
@@ -45,8 +46,14 @@ def fetched(partition):
     """Returns a partition of a fetch response as a `Fetched`."""
     aborted = [(one["ProducerId"], one["FirstOffset"]) for one in partition["AbortedTransactions"] or []]
     batches = [parse(*batch) for batch in wire.batches(partition["Records"] or b"")]
-    return Fetched(partition["ErrorCode"], partition["HighWatermark"], partition["LastStableOffset"],
-                   partition.get("LogStartOffset"), aborted, batches)
+    return Fetched(
+        partition["ErrorCode"],
+        partition["HighWatermark"],
+        partition["LastStableOffset"],
+        partition.get("LogStartOffset"),
+        aborted,
+        batches,
+    )
 
 
 def parse(base, end, data):

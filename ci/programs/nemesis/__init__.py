@@ -54,6 +54,7 @@ created again, and kills a node before a deletion and during a restore.
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
 takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
 """
+
 import collections
 import concurrent.futures
 import contextlib
@@ -76,57 +77,130 @@ from programs.nemesis.mistakes.kinds import MISTAKES
 from programs.nemesis.runbooks import procedures
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
-SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
-             "serial": "the faults above, one at a time",
-             "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
-             "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
-             "topic-restore": "deletes and restores topics while their producers, consumers and workers keep running",
-             "planted": "breaks each rule on purpose, and passes if the checks notice"}
+SCENARIOS = {
+    "overlaps": "the faults above, several at a time (default)",
+    "serial": "the faults above, one at a time",
+    "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
+    "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
+    "topic-restore": "deletes and restores topics while their producers, consumers and workers keep running",
+    "planted": "breaks each rule on purpose, and passes if the checks notice",
+}
 WITH_FAULTS = ("overlaps", "serial")
-PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
+PROGRAMS = [
+    "nft:nftables",
+    "ip:iproute2",
+    "tc:iproute2",
+    "setpriv:util-linux",
+    "faketime:faketime",
+    "java:default-jdk-headless",
+    "mvn:maven",
+]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
-                                    "has_procedures procedures early_acks rounds_min shards traffic memory_mib")
+Job = collections.namedtuple(
+    "Job",
+    "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
+    "has_procedures procedures early_acks rounds_min shards traffic memory_mib",
+)
 
 
 def arguments():
     parser = command.parser("ci/nemesis", __doc__)
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 30), help="the first seed (default: a new one)")
+    parser.add_argument(
+        "--seed", type=int, default=random.randrange(1 << 30), help="the first seed (default: a new one)"
+    )
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds in a row (default: 1)")
-    parser.add_argument("--nodes", type=int, action="append", choices=[3, 4, 5],
-                        help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)")
-    parser.add_argument("--shards", type=int, help="shards of each node, which may exceed the cores (default: 1 to 4, by the seed)")
-    parser.add_argument("--memory-mib", type=int, metavar="MIB",
-                        help=f"memory.bytes.max of each node (default: 32 to 128 for each shard; with --soak {machines.DEFAULT_MEMORY_MIB})")
+    parser.add_argument(
+        "--nodes",
+        type=int,
+        action="append",
+        choices=[3, 4, 5],
+        help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)",
+    )
+    parser.add_argument(
+        "--shards", type=int, help="shards of each node, which may exceed the cores (default: 1 to 4, by the seed)"
+    )
+    parser.add_argument(
+        "--memory-mib",
+        type=int,
+        metavar="MIB",
+        help=f"memory.bytes.max of each node (default: 32 to 128 for each shard; with --soak {machines.DEFAULT_MEMORY_MIB})",
+    )
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
-    parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
-    parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST",
-                        help="only these faults and mistakes; a serial run has each of them, however long that takes")
-    parser.add_argument("--procedures", type=lambda text: text.split(","), metavar="LIST",
-                        help="end with these procedures, or with `all`, however long they take; also works with --serial")
-    parser.add_argument("--no-procedures", action="store_false", dest="has_procedures", help="end without procedures; --soak implies it")
-    parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
+    parser.add_argument(
+        "--jobs",
+        type=int,
+        default=1,
+        help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)",
+    )
+    parser.add_argument(
+        "--faults",
+        type=lambda text: text.split(","),
+        metavar="LIST",
+        help="only these faults and mistakes; a serial run has each of them, however long that takes",
+    )
+    parser.add_argument(
+        "--procedures",
+        type=lambda text: text.split(","),
+        metavar="LIST",
+        help="end with these procedures, or with `all`, however long they take; also works with --serial",
+    )
+    parser.add_argument(
+        "--no-procedures", action="store_false", dest="has_procedures", help="end without procedures; --soak implies it"
+    )
+    parser.add_argument(
+        "--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records"
+    )
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
-    parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html")
+    parser.add_argument(
+        "--soak",
+        action="store_true",
+        help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html",
+    )
     parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
-    parser.add_argument("--traffic", action="store_true", help="make the cluster balance hot partitions; implies --moves")
-    parser.add_argument("--early-acks", action="store_true", help="acknowledge batches once all replicas have them in memory")
+    parser.add_argument(
+        "--traffic", action="store_true", help="make the cluster balance hot partitions; implies --moves"
+    )
+    parser.add_argument(
+        "--early-acks", action="store_true", help="acknowledge batches once all replicas have them in memory"
+    )
     parser.add_argument("--upgrade", action="store_true", help="upgrade the nodes to ouzel-next between faults")
-    parser.add_argument("--upgrade-from", type=os.path.abspath, metavar="BINARY", help="start the nodes with this earlier build; implies --upgrade")
+    parser.add_argument(
+        "--upgrade-from",
+        type=os.path.abspath,
+        metavar="BINARY",
+        help="start the nodes with this earlier build; implies --upgrade",
+    )
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
-    parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
-    parser.add_argument("--scenario", choices=SCENARIOS, help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
-    parser.add_argument("--serial", action="store_const", dest="scenario", const="serial", help="the same as --scenario serial")
-    parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
-    parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
+    parser.add_argument(
+        "--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves"
+    )
+    parser.add_argument(
+        "--scenario", choices=SCENARIOS, help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items())
+    )
+    parser.add_argument(
+        "--serial", action="store_const", dest="scenario", const="serial", help="the same as --scenario serial"
+    )
+    parser.add_argument(
+        "--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted"
+    )
+    parser.add_argument(
+        "--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run"
+    )
     if parser.parse_args().soak:
-        parser.set_defaults(secure=True, keep=True, minutes=60, memory_mib=machines.DEFAULT_MEMORY_MIB,
-                            report=os.path.join(command.TARGET, "soak.html"))
+        parser.set_defaults(
+            secure=True,
+            keep=True,
+            minutes=60,
+            memory_mib=machines.DEFAULT_MEMORY_MIB,
+            report=os.path.join(command.TARGET, "soak.html"),
+        )
     asked = parser.parse_args()
     asked.moves |= asked.traffic
     asked.upgrade |= bool(asked.upgrade_from)
-    asked.scenario = asked.scenario or ("serial" if asked.moves or asked.early_acks or asked.upgrade or asked.transactions else "overlaps")
+    asked.scenario = asked.scenario or (
+        "serial" if asked.moves or asked.early_acks or asked.upgrade or asked.transactions else "overlaps"
+    )
     asked.transactions |= asked.scenario == "overlaps"
     if asked.scenario == "topic-restore" and (asked.secure or not asked.has_bucket):
         parser.error("the scenario topic-restore needs a bucket, and does not work with --secure")
@@ -145,7 +219,12 @@ def arguments():
     asked.faults = asked.faults or [kind for kind in possible if kind != "pause-most" or asked.scenario == "overlaps"]
     asked.faults += MISTAKES if asked.mistakes else []
     if asked.soak:
-        if asked.scenario != "overlaps" or not asked.has_bucket or MISTAKES.keys() & asked.faults or asked.nodes not in (None, [5]):
+        if (
+            asked.scenario != "overlaps"
+            or not asked.has_bucket
+            or MISTAKES.keys() & asked.faults
+            or asked.nodes not in (None, [5])
+        ):
             parser.error("--soak needs the scenario overlaps, five nodes and a bucket, and has no mistakes")
         asked.nodes, asked.faults = [5], [kind for kind in asked.faults if kind != "kill-all"]
     if asked.scenario != "overlaps" and (asked.aged or MISTAKES.keys() & asked.faults or 4 in (asked.nodes or [])):
@@ -172,7 +251,9 @@ def select_procedures(parser, asked):
         asked.has_procedures &= asked.scenario == "overlaps" and not asked.soak
         return
     if not asked.has_procedures or asked.scenario not in WITH_FAULTS or asked.soak or asked.upgrade:
-        parser.error("--procedures needs a scenario with faults, and does not work with --no-procedures, --soak or --upgrade")
+        parser.error(
+            "--procedures needs a scenario with faults, and does not work with --no-procedures, --soak or --upgrade"
+        )
 
     possible = procedures.possible(asked.has_bucket)
     asked.procedures = possible if asked.procedures == ["all"] else list(dict.fromkeys(asked.procedures))
@@ -182,7 +263,9 @@ def select_procedures(parser, asked):
 
 def main():
     asked, results = arguments(), Results()
-    if why := vdisk.missing() or (subprocess.run([*UNSHARE, "true"]).returncode and "this needs network and mount namespaces"):
+    if why := vdisk.missing() or (
+        subprocess.run([*UNSHARE, "true"]).returncode and "this needs network and mount namespaces"
+    ):
         results.excuse(why)
         return results.end()
     try:
@@ -190,14 +273,41 @@ def main():
     except install.Unavailable as why:
         results.fail(why)
         return results.end()
-    binary, next_binary = asked.upgrade_from or command.ouzel(asked.profile), asked.upgrade and command.ouzel_next(asked.profile)
+    binary, next_binary = (
+        asked.upgrade_from or command.ouzel(asked.profile),
+        asked.upgrade and command.ouzel_next(asked.profile),
+    )
     transactor = asked.transactions and command.built("ouzel-bench", "transactor", asked.profile, "example")
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
-    jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
-                next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
-                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min, asked.shards, asked.traffic, asked.memory_mib)
-            for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
+    jobs = [
+        Job(
+            binary,
+            asked.scenario,
+            seed,
+            nodes,
+            asked.minutes,
+            asked.faults,
+            asked.moves,
+            next_binary,
+            asked.secure,
+            transactor,
+            stream,
+            asked.aged,
+            asked.has_bucket,
+            asked.soak,
+            asked.keep,
+            asked.has_procedures,
+            asked.procedures,
+            asked.early_acks,
+            asked.rounds_min,
+            asked.shards,
+            asked.traffic,
+            asked.memory_mib,
+        )
+        for seed in range(asked.seed, asked.seed + asked.seeds)
+        for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]
+    ]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:
         print(f"seed {asked.seed}, {len(jobs)} run(s); logs: {directory}")
@@ -249,7 +359,10 @@ class Runs:
                         child.terminate()
 
     def run(self, job):
-        name, directory = f"seed {job.seed}, {job.nodes} nodes", os.path.join(self.directory, f"seed-{job.seed}-nodes-{job.nodes}")
+        name, directory = (
+            f"seed {job.seed}, {job.nodes} nodes",
+            os.path.join(self.directory, f"seed-{job.seed}-nodes-{job.nodes}"),
+        )
         os.mkdir(directory)
         with open(os.path.join(directory, JOB), "wb") as file:
             pickle.dump(job, file)
@@ -257,8 +370,24 @@ class Runs:
             if self.is_ending:
                 return name, None
             # In a session of its own, a run gets one signal after Ctrl-C, and can end its fault before its nodes.
-            child = subprocess.Popen([*UNSHARE, "setpriv", "--pdeathsig", "TERM", sys.executable, "-m", "programs", "programs.nemesis.inside", directory],
-                                     stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True)
+            child = subprocess.Popen(
+                [
+                    *UNSHARE,
+                    "setpriv",
+                    "--pdeathsig",
+                    "TERM",
+                    sys.executable,
+                    "-m",
+                    "programs",
+                    "programs.nemesis.inside",
+                    directory,
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                start_new_session=True,
+            )
             self.children.append(child)
         with child:
             for line in child.stdout:

@@ -1,12 +1,17 @@
 """The bucket of a run: a directory that all nodes share, and its faults (see faults.py)."""
+
 import contextlib
 import pathlib
 
 from programs.nemesis import damage
 from programs.nemesis.history import Fault
 
-SETTINGS = {"remote.storage.chunk.bytes": 65536, "remote.storage.upload.interval.ms": 1000,
-            "remote.storage.delete.interval.ms": 20_000, "backup.interval.ms": 15_000}
+SETTINGS = {
+    "remote.storage.chunk.bytes": 65536,
+    "remote.storage.upload.interval.ms": 1000,
+    "remote.storage.delete.interval.ms": 20_000,
+    "backup.interval.ms": 15_000,
+}
 # The records that a fault has held up are only in the bucket soon after its end.
 TIERING = {"remote.storage.enable": "true", "local.retention.ms": "8000"}
 DAMAGED_SHARE, DAMAGED_COUNT_MAX = 0.3, 500

@@ -1,4 +1,5 @@
 """Damage to the files of a node: flipped bits, zeroed blocks, short and missing files."""
+
 import collections
 import contextlib
 import glob
@@ -22,8 +23,12 @@ PARTS = {
 def strike(cluster, node, part, chance):
     """Damages one file of a part. Returns a description."""
     harm, share, takes_more = chance.choice(HARMS), chance.random(), chance.random() < 0.4
-    sizes = {path: size for pattern in PARTS[part].patterns for path in sorted(glob.glob(os.path.join(node.data, pattern)))
-             if (size := written_bytes(path)) and not is_damaged_elsewhere(cluster, node, path)}
+    sizes = {
+        path: size
+        for pattern in PARTS[part].patterns
+        for path in sorted(glob.glob(os.path.join(node.data, pattern)))
+        if (size := written_bytes(path)) and not is_damaged_elsewhere(cluster, node, path)
+    }
     if not sizes:
         return "no file to damage yet"
     [path] = chance.choices(list(sizes), list(sizes.values()))

@@ -2,6 +2,7 @@
 holds during the block. Afterwards the nodes that are down can be started. A fault draws its nodes from
 `cluster.targets`.
 """
+
 import concurrent.futures
 import contextlib
 import functools
@@ -120,7 +121,11 @@ def cut(cluster, chance):
             firewall.block(node, ips(cluster.leaving))
         for node in () if has_clients else victims:
             firewall.block(node, [network.CLIENTS_IP])
-        yield Fault(f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}", ids(victims), has_resets=resets)
+        yield Fault(
+            f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}",
+            ids(victims),
+            has_resets=resets,
+        )
 
 
 @contextlib.contextmanager
@@ -136,7 +141,9 @@ def one_way(cluster, chance):
 def link(cluster, chance):
     """Cuts the link between two nodes. Every other time, one of them leads the metadata."""
     first, second = chance.sample(cluster.nodes, 2)
-    if chance.random() < 0.5 and (leader := cluster.targets[0].replica_sets()[0]["leader"]) in ids(cluster.others(second)):
+    if chance.random() < 0.5 and (leader := cluster.targets[0].replica_sets()[0]["leader"]) in ids(
+        cluster.others(second)
+    ):
         first = cluster.node(leader)
     with network.Firewall() as firewall:
         firewall.separate([first], [second])
@@ -169,12 +176,16 @@ def full(cluster, chance):
     node = chance.choice(cluster.targets)
     filler = os.path.join(node.mount, "filler")
     # Beside another fault, a node may not know the moves.
-    has_copies = not cluster.spared and any(one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id)
+    has_copies = not cluster.spared and any(
+        one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id
+    )
     log_start = os.path.getsize(node.log)
     full_disk.fill(filler)
     try:
         # A node that is empty, or is being emptied, writes nothing that could fail.
-        yield (fault := Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving()))
+        yield (
+            fault := Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving())
+        )
         # A node can end the fault itself, by dropping the segments that the bucket has (rule B4).
         if cluster.bucket and b"disk has space again" in pathlib.Path(node.log).read_bytes()[log_start:]:
             fault.is_visible = False
@@ -187,7 +198,9 @@ def frozen(cluster, chance):
     node = chance.choice(cluster.targets)
     # No signal ends a process that waits for a frozen file system. This shell thaws it even if the suite is killed.
     script = 'fsfreeze --freeze "$0" || exit; echo frozen; read -r _; fsfreeze --unfreeze "$0"'
-    with subprocess.Popen(["sh", "-c", script, node.mount], stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as shell:
+    with subprocess.Popen(
+        ["sh", "-c", script, node.mount], stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+    ) as shell:
         if not shell.stdout.readline():
             raise RuntimeError(f"the disk of node {node.id} cannot be frozen")
         yield Fault("all writes to the disk hang", [node.id])
@@ -200,7 +213,9 @@ def clock(cluster, chance):
     try:
         has_jumped = until(True, lambda: is_clock_ahead(node, jump_s), JUMP_WITHIN_S, every_s=0.3)
         if has_jumped is False:
-            raise RuntimeError(f"the clock of node {node.id} has not jumped; for a static binary, leave `clock` out of --faults")
+            raise RuntimeError(
+                f"the clock of node {node.id} has not jumped; for a static binary, leave `clock` out of --faults"
+            )
         text = f"by {jump_s:+} s, and back; the node {'confirms it' if has_jumped else 'does not tell its time'}"
         yield Fault(text, [node.id], away=[], hold_s=6, is_visible=False)
     finally:
@@ -213,7 +228,9 @@ def is_clock_ahead(node, ahead_s):
     """
     try:
         with wire.Client(node.bootstrap, probes.RESPONSE_S_MAX) as client:
-            response = client.request("DescribeQuorum", 1, Topics=[{"TopicName": "__cluster_metadata", "Partitions": [{}]}])
+            response = client.request(
+                "DescribeQuorum", 1, Topics=[{"TopicName": "__cluster_metadata", "Partitions": [{}]}]
+            )
     except OSError:
         return None
     if errors := set(schemas.errors(response)) - set(wire.NO_LEADER_HERE):
@@ -233,7 +250,23 @@ def damaged(part, cluster, chance):
     yield Fault(f"{text}, while {state}", [node.id], hold_s=1, is_visible=False, needs_copy=True)
 
 
-FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "stop-all": stop_all, "wipe": wipe, "pause": pause,
-          "pause-most": pause_most, "hiccups": hiccups,
-          "cut": cut, "one-way": one_way, "link": link, "port": port, "slow": slow, "full": full, "frozen": frozen, "clock": clock,
-          **{part: functools.partial(damaged, part) for part in damage.PARTS}, **bucket.FAULTS}
+FAULTS = {
+    "kill": kill,
+    "restart": restart,
+    "kill-all": kill_all,
+    "stop-all": stop_all,
+    "wipe": wipe,
+    "pause": pause,
+    "pause-most": pause_most,
+    "hiccups": hiccups,
+    "cut": cut,
+    "one-way": one_way,
+    "link": link,
+    "port": port,
+    "slow": slow,
+    "full": full,
+    "frozen": frozen,
+    "clock": clock,
+    **{part: functools.partial(damaged, part) for part in damage.PARTS},
+    **bucket.FAULTS,
+}

@@ -1,4 +1,5 @@
 """The history of a run, and the rules that judge it. Pure. Times are seconds of the machine's monotonic clock."""
+
 import bisect
 import collections
 import itertools
@@ -31,7 +32,19 @@ CHECKS = {
     "healing": "the cluster is whole after each fault, and its moves end, without help",
 }
 # The checks that a host without spare CPU can fail by itself. All others judge safety.
-TIMED_CHECKS = ("failed", "status", "progress", "healing", "coverage", "catching up", "queues", "saturated", "elections", "lag", "traffic")
+TIMED_CHECKS = (
+    "failed",
+    "status",
+    "progress",
+    "healing",
+    "coverage",
+    "catching up",
+    "queues",
+    "saturated",
+    "elections",
+    "lag",
+    "traffic",
+)
 
 Violation = collections.namedtuple("Violation", "check text at", defaults=[None])
 # A request to a node, with the number that it has read or written. `ended` is infinite if the outcome is unknown.
@@ -88,7 +101,9 @@ class Service:
         """Yields the start and the end of each time without service, except while a fault has taken the majority."""
         excused = [(fault.began, fault.healed) for fault in faults if fault.takes_majority(self.replicas)]
         end = min(end, self.ended)
-        times = sorted([self.began, *(at for at in [*self.served, *itertools.chain(*excused)] if self.began < at < end), end])
+        times = sorted(
+            [self.began, *(at for at in [*self.served, *itertools.chain(*excused)] if self.began < at < end), end]
+        )
         for first, last in itertools.pairwise(times):
             if not any(start <= first and last <= stop for start, stop in excused):
                 yield first, last
@@ -138,8 +153,12 @@ class History:
             # A new record must begin at or after each earlier high watermark.
             for call in [*calls, *(call._replace(value=call.value - 1) for call in appends)]:
                 if (earlier := highest(call.began)) and call.value < earlier.value:
-                    yield Violation("watermarks", f"{topic}/{partition} ends at {call.value} on node {call.node}, after "
-                                                  f"{earlier.value} on node {earlier.node}", call.began)
+                    yield Violation(
+                        "watermarks",
+                        f"{topic}/{partition} ends at {call.value} on node {call.node}, after "
+                        f"{earlier.value} on node {earlier.node}",
+                        call.began,
+                    )
                     break
 
     def commits_back(self):
@@ -149,16 +168,28 @@ class History:
             latest = highest_before(self.commits[group], lambda commit: commit.began)
             for read in reads:
                 if (commit := latest(read.began)) and ends.get(read.value, -math.inf) < commit.began:
-                    yield Violation("commits", f"group {group} has the offset {read.value} on node {read.node}, after node {commit.node} "
-                                               f"has acknowledged {commit.value}", read.began)
+                    yield Violation(
+                        "commits",
+                        f"group {group} has the offset {read.value} on node {read.node}, after node {commit.node} "
+                        f"has acknowledged {commit.value}",
+                        read.began,
+                    )
                     break
 
     def false_statuses(self):
         for fault in self.faults:
-            calls = [call for call in self.statuses if call.value and fault.held + NOTICED_WITHIN_S <= call.began and call.ended <= fault.ended]
+            calls = [
+                call
+                for call in self.statuses
+                if call.value and fault.held + NOTICED_WITHIN_S <= call.began and call.ended <= fault.ended
+            ]
             if fault.is_visible and calls:
-                yield Violation("status", f"the nodes {sorted({call.node for call in calls})} say that all is well, up to "
-                                          f"{calls[-1].began - fault.held:.0f} s after the fault began", calls[0].began)
+                yield Violation(
+                    "status",
+                    f"the nodes {sorted({call.node for call in calls})} say that all is well, up to "
+                    f"{calls[-1].began - fault.held:.0f} s after the fault began",
+                    calls[0].began,
+                )
 
 
 def highest_before(calls, rank):

@@ -1,6 +1,7 @@
 """The process of one run, in network and mount namespaces of its own. Argument: the directory of the run. The process
 reads its `Job` from there, and leaves its `Outcome` there.
 """
+
 import os
 import pickle
 import random
@@ -8,7 +9,19 @@ import signal
 import sys
 
 from harness import install, logins
-from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, bucket, machines, planted, run, runbooks, silent_leader, slow_links, traffic
+from programs.nemesis import (
+    JOB,
+    OUTCOME,
+    WITH_FAULTS,
+    bucket,
+    machines,
+    planted,
+    run,
+    runbooks,
+    silent_leader,
+    slow_links,
+    traffic,
+)
 from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
@@ -38,14 +51,21 @@ def main():
         objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS)
     else:
         objects = bucket.Bucket(memory, topic_restore.BUCKET_SETTINGS if job.scenario == "topic-restore" else {})
-    cluster = machines.Cluster(job.binary, directory, job.nodes,
-                               memory=memory, bucket=job.has_bucket and objects, chance=random.Random(job.seed),
-                               disk_bytes=DISK_BYTES + (0 if job.soak else int(job.minutes * DISK_BYTES_PER_MINUTE)),
-                               sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
-                               has_false_clock=job.scenario in WITH_FAULTS and "clock" in job.faults,
-                               # Without moves, the checks rely on the first replicas of each partition.
-                               balances=job.moves, memory_mib=job.memory_mib,
-                               shard_counts=[job.shards] if job.shards else machines.TINY_SHARDS if job.aged or job.soak else machines.SHARDS)
+    cluster = machines.Cluster(
+        job.binary,
+        directory,
+        job.nodes,
+        memory=memory,
+        bucket=job.has_bucket and objects,
+        chance=random.Random(job.seed),
+        disk_bytes=DISK_BYTES + (0 if job.soak else int(job.minutes * DISK_BYTES_PER_MINUTE)),
+        sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
+        has_false_clock=job.scenario in WITH_FAULTS and "clock" in job.faults,
+        # Without moves, the checks rely on the first replicas of each partition.
+        balances=job.moves,
+        memory_mib=job.memory_mib,
+        shard_counts=[job.shards] if job.shards else machines.TINY_SHARDS if job.aged or job.soak else machines.SHARDS,
+    )
     shards = [node.shards for node in cluster.nodes]
     try:
         with cluster, cluster.keeping_data(job.keep):
@@ -89,4 +109,8 @@ def play(job, cluster, directory):
         one.runbooks, one.checks = Operator(one, job.procedures), one.checks | runbooks.CHECKS
     if job.next_binary:
         one.upgrade_to(job.next_binary)
-    return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.rounds_min, job.moves)
+    return (
+        planted.play(one)
+        if job.scenario == "planted"
+        else one.play(job.faults, 60 * job.minutes, job.rounds_min, job.moves)
+    )

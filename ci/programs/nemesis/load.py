@@ -1,10 +1,11 @@
 """The load of a run. All of it comes from stock clients.
 
-  streams   librdkafka and Java each produce and consume numbers (cluster/ledger.py)
-  groups    a classic group and a KIP-848 group read the stream of librdkafka (groups/ledger.py)
-  bulk      records that fill segments and journals (ledger.py)
-  keys      a compacted topic, in which each key is written, replaced and deleted, and never written again (ledger.py)
+streams   librdkafka and Java each produce and consume numbers (cluster/ledger.py)
+groups    a classic group and a KIP-848 group read the stream of librdkafka (groups/ledger.py)
+bulk      records that fill segments and journals (ledger.py)
+keys      a compacted topic, in which each key is written, replaced and deleted, and never written again (ledger.py)
 """
+
 import functools
 import logging
 import os
@@ -28,8 +29,18 @@ TURN_MS = 250
 TIMEOUT_MS = 3000
 # A node whose clock is behind must not refuse records.
 COMMON = {"segment.bytes": "1048576", "message.timestamp.after.max.ms": str(1 << 62)}
-TOPICS = {BULK: COMMON, LIBRDKAFKA: COMMON, JAVA: COMMON,
-          KEYS: {**COMMON, "cleanup.policy": "compact", "segment.ms": "3000", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": "3000"}}
+TOPICS = {
+    BULK: COMMON,
+    LIBRDKAFKA: COMMON,
+    JAVA: COMMON,
+    KEYS: {
+        **COMMON,
+        "cleanup.policy": "compact",
+        "segment.ms": "3000",
+        "min.cleanable.dirty.ratio": "0.01",
+        "delete.retention.ms": "3000",
+    },
+}
 # Records of a turn, and the size of a value.
 TURN_RECORDS, VALUE_BYTES = 6, 1000
 # A burst exceeds the window of a replica set, so that an absent replica has to copy records.
@@ -55,8 +66,17 @@ class Groups:
         for protocol in GROUPS:
             self.members[protocol] = [group_ledger.Member(f"{protocol}-{number}") for number in (1, 2)]
             for member in self.members[protocol]:
-                self.host.tell(member, do="start", name=member.name, group=protocol, protocol=protocol, topics=[LIBRDKAFKA],
-                               session_ms=SESSION_MS, commit_ms=1000, has_defaults=has_defaults)
+                self.host.tell(
+                    member,
+                    do="start",
+                    name=member.name,
+                    group=protocol,
+                    protocol=protocol,
+                    topics=[LIBRDKAFKA],
+                    session_ms=SESSION_MS,
+                    commit_ms=1000,
+                    has_defaults=has_defaults,
+                )
 
     def are_balanced(self):
         """Returns whether each member has partitions, and each partition an owner in each group."""
@@ -64,12 +84,20 @@ class Groups:
         return all(all(counts) and sum(counts) == PARTITIONS for counts in shares)
 
     def behind(self, ends):
-        return [f"group {group}, {text}" for group, found in self.members.items() for text in group_ledger.missing(found, ends)]
+        return [
+            f"group {group}, {text}"
+            for group, found in self.members.items()
+            for text in group_ledger.missing(found, ends)
+        ]
 
     def faults(self, ends):
         """Returns the broken rules. Two members may own a partition for a while if one of them is cut off."""
-        return [f"group {group}: {text}" for group, found in self.members.items() for rule, text in group_ledger.checked(found, ends).items()
-                if text and rule != "no two owners"]
+        return [
+            f"group {group}: {text}"
+            for group, found in self.members.items()
+            for rule, text in group_ledger.checked(found, ends).items()
+            if text and rule != "no two owners"
+        ]
 
 
 class Records:
@@ -84,8 +112,16 @@ class Records:
         log, file = logging.Logger("records"), logging.FileHandler(os.path.join(directory, "records.log"))
         file.setFormatter(logging.Formatter("%(asctime)s %(message)s"))
         log.addHandler(file)
-        self.producer = confluent_kafka.Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True,
-                                                  "debug": "eos", "logger": log, **hasty, **logins.librdkafka()})
+        self.producer = confluent_kafka.Producer(
+            {
+                "bootstrap.servers": bootstrap,
+                "enable.idempotence": True,
+                "debug": "eos",
+                "logger": log,
+                **hasty,
+                **logins.librdkafka(),
+            }
+        )
         self.thread = threading.Thread(target=self.produce, daemon=True)
 
     def __enter__(self):
@@ -118,9 +154,21 @@ class Records:
             log = self.chance.choice(ledgers)
             for _ in range(count):
                 key, is_deleted = self.draw_key(log) if topic == KEYS else (b"%d" % len(log.records), False)
-                record = ledger.Record(key, self.chance.randrange(len(ledger.POOL) - size), None if is_deleted else size, int(time.time() * 1000), None)
-                self.producer.produce(topic, record.value, key, log.index, timestamp=record.timestamp,
-                                      on_delivery=functools.partial(self.delivered, log, len(log.records)))
+                record = ledger.Record(
+                    key,
+                    self.chance.randrange(len(ledger.POOL) - size),
+                    None if is_deleted else size,
+                    int(time.time() * 1000),
+                    None,
+                )
+                self.producer.produce(
+                    topic,
+                    record.value,
+                    key,
+                    log.index,
+                    timestamp=record.timestamp,
+                    on_delivery=functools.partial(self.delivered, log, len(log.records)),
+                )
                 log.records.append(record)
 
     def draw_key(self, log):

@@ -1,4 +1,5 @@
 """The nodes of a run. Each has a machine of its own: a network namespace, a disk and a clock."""
+
 import contextlib
 import copy
 import glob
@@ -17,15 +18,18 @@ SMALL_SIZES, DEFAULT_SIZES = [(32, 8), (64, 12), (128, 8)], [(256, 64)]
 TINY_SHARDS, TINY_MEMORY_MIB = (1, 2), 32
 # The default of memory.bytes.max with so few shards.
 DEFAULT_MEMORY_MIB = 512
-SETTINGS = {"log.retention.check.interval.ms": 1000, "auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0}
+SETTINGS = {
+    "log.retention.check.interval.ms": 1000,
+    "auto.create.topics.enable": "false",
+    "group.initial.rebalance.delay.ms": 0,
+}
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
 # The last parts of the addresses of clones.
 CLONE_NUMBERS = itertools.count(101)
 
 
 def isolate(directory):
-    """Prepares the namespaces that `unshare` has given this process. Returns a directory in memory that ends with them.
-    """
+    """Prepares the namespaces that `unshare` has given this process. Returns a directory in memory that ends with them."""
     network.create_bridge()
     memory = os.path.join(directory, "memory")
     os.mkdir(memory)
@@ -41,14 +45,31 @@ class Node(nodes.Node):
     If it has `memory_mib`, that is its memory with any number of shards.
     """
 
-    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, shard_counts, memory_mib, bucket, chance):
+    def __init__(
+        self,
+        binary,
+        directory,
+        earlier,
+        memory,
+        disk_bytes,
+        sizes,
+        has_false_clock,
+        balances,
+        shard_counts,
+        memory_mib,
+        bucket,
+        chance,
+    ):
         self.shard_counts, self.memory_mib = shard_counts, memory_mib
         # Three nodes in a row have different numbers of shards, if there are so many.
         unused = sorted(set(self.shard_counts) - {node.shards for node in earlier[-2:]})
         super().__init__(binary, directory, earlier, shards=chance.choice(unused or self.shard_counts))
         self.create_machine(self.id, memory)
         self.memory_mib_per_shard, self.journal_mib_per_shard = chance.choice(sizes)
-        self.clock, self.snapshot = has_false_clock and os.path.join(memory, f"clock-{self.id}"), f"{self.mount}.snapshot"
+        self.clock, self.snapshot = (
+            has_false_clock and os.path.join(memory, f"clock-{self.id}"),
+            f"{self.mount}.snapshot",
+        )
         self.balances, self.bucket, self.flags = balances, bucket, []
         # The directories of the partitions in which a segment was damaged.
         self.damaged_partitions = set()
@@ -75,15 +96,38 @@ class Node(nodes.Node):
 
     def command(self):
         memory_mib = self.memory_mib or self.shards * self.memory_mib_per_shard
-        self.settings = {**SETTINGS, "memory.bytes.max": f"{memory_mib}MiB",
-                         "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB",
-                         "balance.enable": str(self.balances).lower(), **(self.bucket.settings if self.bucket else {})}
-        clock = ["env", f"LD_PRELOAD={glob.glob(FAKETIME)[0]}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1",
-                 "FAKETIME_DONT_FAKE_MONOTONIC=1"] if self.clock else []
+        self.settings = {
+            **SETTINGS,
+            "memory.bytes.max": f"{memory_mib}MiB",
+            "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB",
+            "balance.enable": str(self.balances).lower(),
+            **(self.bucket.settings if self.bucket else {}),
+        }
+        clock = (
+            [
+                "env",
+                f"LD_PRELOAD={glob.glob(FAKETIME)[0]}",
+                f"FAKETIME_TIMESTAMP_FILE={self.clock}",
+                "FAKETIME_CACHE_DURATION=1",
+                "FAKETIME_DONT_FAKE_MONOTONIC=1",
+            ]
+            if self.clock
+            else []
+        )
         insecure = [] if logins.current() else ["--insecure"]
         # A paused node cannot notice that its standard input has ended.
-        return [*self.interface.enter, "setpriv", "--pdeathsig", "KILL", *clock, *super().command(),
-                "--advertise", self.ip, *insecure, *self.flags]
+        return [
+            *self.interface.enter,
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            *clock,
+            *super().command(),
+            "--advertise",
+            self.ip,
+            *insecure,
+            *self.flags,
+        ]
 
     def wipe(self):
         self.end()
@@ -129,7 +173,9 @@ class Node(nodes.Node):
         with open(self.log, errors="replace") as log:
             log.seek(self.log_start)
             lines = [line for line in nodes.BANNER.sub("", log.read()).splitlines() if not line.startswith('{"audit"')]
-        return " / ".join(line.strip() for line in lines if " was removed " in line or (" INFO " not in line and " WARN " not in line))
+        return " / ".join(
+            line.strip() for line in lines if " was removed " in line or (" INFO " not in line and " WARN " not in line)
+        )
 
     def set_clock(self, ahead_s):
         """Shifts the time of day. The monotonic clock stays, as it does when NTP steps a real clock."""

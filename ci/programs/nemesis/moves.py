@@ -4,6 +4,7 @@ fault. It must end without help once the fault is over.
 Each change is a context that takes the cluster and the chance, and yields its description and a function. That function
 returns the reason why the change has not ended, or None.
 """
+
 import contextlib
 import functools
 
@@ -48,6 +49,7 @@ def drain(cluster, chance):
     def lack():
         [copies] = [one["copies"] for one in cluster.nodes[0].api("cluster/moves")["nodes"] if one["id"] == node.id]
         return f"it has {copies} copies; {cluster.moving() or 'no partition moves'}" if copies else None
+
     cluster.order("drain", node.id, "--no-wait")
     yield f"node {node.id} is drained", lack
     cluster.order("drain", node.id, "--cancel")
@@ -61,6 +63,7 @@ def maintain(cluster, chance):
     def lack():
         progress = cluster.nodes[0].api(f"cluster/nodes/{node.id}/maintenance")
         return None if progress["done"] else f"its progress is {progress}"
+
     cluster.order("maintenance", node.id, "--no-wait")
     yield f"node {node.id} is in maintenance", lack
     cluster.order("maintenance", node.id, "--end")
@@ -75,6 +78,7 @@ def remove(cluster, chance):
         if cluster.strangers():
             return f"it is still a member; {cluster.moving() or 'no partition moves'}"
         return "its process still runs" if node.runs() else None
+
     cluster.order("remove", node.id, "--no-wait")
     cluster.let_leave(node)
     yield f"node {node.id} is removed", lack
@@ -88,6 +92,7 @@ def reassign(topics, cluster, chance):
     def lack():
         found = cluster.replicas_of(topic)
         return None if found == targets else cluster.moving() or f"its replicas are {found}, and not {targets}"
+
     with wire.Client(cluster.bootstrap) as client:
         client.reassign(topic, targets)
     yield f"{topic} is reassigned", lack

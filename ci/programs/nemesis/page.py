@@ -1,4 +1,5 @@
 """The tables of ci/nemesis, and its page: one file without scripts, with a timeline for each run."""
+
 from html import escape
 
 from harness.results import table
@@ -36,44 +37,85 @@ def judge(title, outcome, results):
         for check, fact in outcome.checks.items():
             results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
         if violated := [check for check in outcome.checks if outcome.texts(check)]:
-            print(f"\nviolations of safety: {', '.join(check for check in violated if check not in TIMED_CHECKS) or 'none'}")
-            print(f"violations that a busy host can cause: {', '.join(check for check in violated if check in TIMED_CHECKS) or 'none'}")
+            print(
+                f"\nviolations of safety: {', '.join(check for check in violated if check not in TIMED_CHECKS) or 'none'}"
+            )
+            print(
+                f"violations that a busy host can cause: {', '.join(check for check in violated if check in TIMED_CHECKS) or 'none'}"
+            )
             if outcome.host_load:
                 print(f"load average for each core: {outcome.host_load:.1f}")
 
 
 def summary(outcomes):
     """Returns a table with a row for each run."""
-    return [["run", "shards", "faults", "acknowledged", "longest stall in s", "violated checks"],
-            *([name, " ".join(map(str, one.shards)), str(len(one.faults)), str(one.acked), f"{one.longest_s('probes'):.1f}",
-               ", ".join(check for check in one.checks if one.texts(check)) or "none"] for name, one in outcomes.items())]
+    return [
+        ["run", "shards", "faults", "acknowledged", "longest stall in s", "violated checks"],
+        *(
+            [
+                name,
+                " ".join(map(str, one.shards)),
+                str(len(one.faults)),
+                str(one.acked),
+                f"{one.longest_s('probes'):.1f}",
+                ", ".join(check for check in one.checks if one.texts(check)) or "none",
+            ]
+            for name, one in outcomes.items()
+        ),
+    ]
 
 
 def fault_rows(outcome):
     """Returns a table with a row for each fault. Its pauses are those that began before the next fault."""
     producers = [row for row in outcome.pauses if row.endswith("producer")]
-    rows = [["at s", "fault", "nodes", "held s", "whole after s", *(f"pause of {row.removesuffix(', producer')}" for row in ["probes", *producers]),
-             "violated checks"]]
+    rows = [
+        [
+            "at s",
+            "fault",
+            "nodes",
+            "held s",
+            "whole after s",
+            *(f"pause of {row.removesuffix(', producer')}" for row in ["probes", *producers]),
+            "violated checks",
+        ]
+    ]
     for fault in outcome.faults:
+
         def longest(row):
-            found = [last - first for first, last, _ in outcome.pauses[row] if outcome.fault_at(first + PAUSE_S) is fault]
+            found = [
+                last - first for first, last, _ in outcome.pauses[row] if outcome.fault_at(first + PAUSE_S) is fault
+            ]
             return f"{max(found):.1f}" if found else f"< {PAUSE_S}"
-        rows.append([f"{fault.began:.0f}", "+ " * fault.overlaps + fault.kind, " ".join(map(str, fault.nodes)), f"{fault.ended - fault.began:.0f}",
-                     f"{fault.healed - fault.ended:.1f}", *map(longest, ["probes", *producers]),
-                     ", ".join(sorted({found.check for found in outcome.violations if outcome.fault_at(found.at) is fault}))])
+
+        rows.append(
+            [
+                f"{fault.began:.0f}",
+                "+ " * fault.overlaps + fault.kind,
+                " ".join(map(str, fault.nodes)),
+                f"{fault.ended - fault.began:.0f}",
+                f"{fault.healed - fault.ended:.1f}",
+                *map(longest, ["probes", *producers]),
+                ", ".join(sorted({found.check for found in outcome.violations if outcome.fault_at(found.at) is fault})),
+            ]
+        )
     return rows
 
 
 def write(path, outcomes):
     failed = sum(bool(outcome.violations) for outcome in outcomes.values())
     verdict = f'<span class="failed">violations in {failed} of' if failed else '<span class="ok">no violation in'
-    write_body(path, f"<h1>ci/nemesis: {verdict} {len(outcomes)} finished run(s)</span></h1>{html_table(summary(outcomes))}<p>{LEGEND}</p>"
-                     f"{''.join(section(name, outcome) for name, outcome in outcomes.items())}")
+    write_body(
+        path,
+        f"<h1>ci/nemesis: {verdict} {len(outcomes)} finished run(s)</span></h1>{html_table(summary(outcomes))}<p>{LEGEND}</p>"
+        f"{''.join(section(name, outcome) for name, outcome in outcomes.items())}",
+    )
 
 
 def write_body(path, body):
     with open(path, "w") as file:
-        file.write(f'<!doctype html><html lang="en"><meta charset="utf-8"><title>ci/nemesis</title><style>{STYLE}</style>{body}</html>\n')
+        file.write(
+            f'<!doctype html><html lang="en"><meta charset="utf-8"><title>ci/nemesis</title><style>{STYLE}</style>{body}</html>\n'
+        )
 
 
 def section(name, outcome):
@@ -94,7 +136,14 @@ def html_trends(trends, seconds):
 
 
 def html_table(rows):
-    return "<table>" + "".join("<tr>" + "".join(f"<{'td' if index else 'th'}>{escape(cell)}" for cell in row) for index, row in enumerate(rows)) + "</table>"
+    return (
+        "<table>"
+        + "".join(
+            "<tr>" + "".join(f"<{'td' if index else 'th'}>{escape(cell)}" for cell in row)
+            for index, row in enumerate(rows)
+        )
+        + "</table>"
+    )
 
 
 class Timeline:
@@ -102,7 +151,11 @@ class Timeline:
 
     def __init__(self, outcome):
         self.outcome = outcome
-        nodes = {*range(1, len(outcome.shards) + 1), *(call.node for call in outcome.statuses), *(node for fault in outcome.faults for node in fault.nodes)}
+        nodes = {
+            *range(1, len(outcome.shards) + 1),
+            *(call.node for call in outcome.statuses),
+            *(node for fault in outcome.faults for node in fault.nodes),
+        }
         self.rows = ["", "", *(f"node {node}" for node in sorted(nodes)), *outcome.pauses, "violations"]
 
     def x(self, at):
@@ -112,8 +165,10 @@ class Timeline:
         return ROW * self.rows.index(row)
 
     def bar(self, row, start, end, kind, title):
-        return (f'<rect class="{kind}" x="{self.x(start)}" y="{self.y(row) + 4}" width="{max(self.x(end) - self.x(start), 3):.1f}" height="{ROW - 13}">'
-                f"<title>{escape(title)}</title></rect>")
+        return (
+            f'<rect class="{kind}" x="{self.x(start)}" y="{self.y(row) + 4}" width="{max(self.x(end) - self.x(start), 3):.1f}" height="{ROW - 13}">'
+            f"<title>{escape(title)}</title></rect>"
+        )
 
     def svg(self):
         height = ROW * len(self.rows)
@@ -133,13 +188,25 @@ class Timeline:
             if len(self.outcome.faults) <= NAMED_FAULTS_MAX:
                 yield f'<text x="{left}" y="{top}">{fault.kind}</text>'
             for node in fault.nodes:
-                yield self.bar(f"node {node}", fault.ended, fault.healed, "healing", f"whole after {fault.healed - fault.ended:.1f} s")
+                yield self.bar(
+                    f"node {node}",
+                    fault.ended,
+                    fault.healed,
+                    "healing",
+                    f"whole after {fault.healed - fault.ended:.1f} s",
+                )
                 yield self.bar(f"node {node}", fault.began, fault.ended, "fault", f"{fault.kind}: {fault.text}")
 
     def marks(self):
         for row, pauses in self.outcome.pauses.items():
             for first, last, name in sorted(pauses, key=lambda pause: pause[1] - pause[0]):
-                yield self.bar(row, first, last, "bad" if row == "probes" and last - first > STALL_S_MAX else "pause", f"{name}: {last - first:.1f} s")
+                yield self.bar(
+                    row,
+                    first,
+                    last,
+                    "bad" if row == "probes" and last - first > STALL_S_MAX else "pause",
+                    f"{name}: {last - first:.1f} s",
+                )
         for call in self.outcome.statuses:
             yield f'<circle class="{"well" if call.value else "unwell"}" cx="{self.x(call.began)}" cy="{self.y(f"node {call.node}") + ROW - 4}" r="2.5"/>'
         for found in self.outcome.violations:

@@ -1,4 +1,5 @@
 """The scenario `planted`: a run in which the suite itself breaks each rule, behind the back of its checks."""
+
 import glob
 import os
 import random
@@ -42,7 +43,12 @@ PLANTED = [
     *planted_runbooks.PLANTED,
 ]
 # The check of the scenario `slow-links`, and measurements that break only this check.
-MEASUREMENTS = {"saturated": (0.1, 0, 0, []), "elections": (0.9, 1, 0, []), "lag": (0.9, 0, 9, []), "failed": (0.9, 0, 0, ["planted"])}
+MEASUREMENTS = {
+    "saturated": (0.1, 0, 0, []),
+    "elections": (0.9, 1, 0, []),
+    "lag": (0.9, 0, 9, []),
+    "failed": (0.9, 0, 0, ["planted"]),
+}
 
 
 def play(run):
@@ -58,7 +64,7 @@ def play(run):
     keys = run.records.ledgers[load.KEYS][0]
     # The ledger deletes a key, and the log keeps its value.
     keys.records.append(keys.records[-1]._replace(key=run.records.live_keys[0][0], bytes=None))
-    run.read_copy = lambda node, *place: records.copy_of(node, *place)[(node.id, *place) == (1, load.BULK, 1):]
+    run.read_copy = lambda node, *place: records.copy_of(node, *place)[(node.id, *place) == (1, load.BULK, 1) :]
     run.judge_records()
     planted_mistakes.plant(run)
     planted_runbooks.plant(run)
@@ -82,6 +88,7 @@ def plant_in_history(run):
         with wire.Client(run.cluster.coordinator(group).bootstrap) as client:
             client.commit(group, probes.TOPIC, old, "")
         return any(read.value == old for read in reads[count:])
+
     until(True, set_back)
     for count in (1, 0):
         run.cluster.run("topic", "create", "again", "--partitions", 1)
@@ -103,7 +110,9 @@ def plant_in_records(run):
     members = run.groups.members["classic"]
     until(True, lambda: sum(len(member.said("read")) for member in members) > 2)
     with run.groups.host.changed:
-        member, event = min(((member, event) for member in members for event in member.said("read")), key=lambda pair: pair[1]["t"])
+        member, event = min(
+            ((member, event) for member in members for event in member.said("read")), key=lambda pair: pair[1]["t"]
+        )
         member.events.remove(event)
 
 
@@ -146,6 +155,9 @@ def judged(outcome):
         if reason:
             missed.append(Violation(check, reason))
     checks["each check"] = "has a planted fault"
-    missed += [Violation("each check", check) for check in {*outcome.checks} - {row[0] for row in PLANTED} | {*slow_links.CHECKS} - {*MEASUREMENTS}]
+    missed += [
+        Violation("each check", check)
+        for check in {*outcome.checks} - {row[0] for row in PLANTED} | {*slow_links.CHECKS} - {*MEASUREMENTS}
+    ]
     outcome.checks, outcome.violations = checks, missed
     return outcome

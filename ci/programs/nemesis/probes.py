@@ -3,6 +3,7 @@
 A stock client stays with a silent node until its own timeout, so its pauses say little about the cluster. The probes go
 to every node at once. They also reach a node that only believes that it leads.
 """
+
 import contextlib
 import functools
 import itertools
@@ -82,19 +83,31 @@ class Probes:
 
     def write_and_read(self, node, client, places):
         began, value, written = time.monotonic(), b"%d" % next(self.numbers), {}
-        client.socket.sendall(b"".join(wire.produce_request(topic, wire.batch(value, timestamp=NO_TIMESTAMP), index) for topic, index in places))
+        client.socket.sendall(
+            b"".join(
+                wire.produce_request(topic, wire.batch(value, timestamp=NO_TIMESTAMP), index) for topic, index in places
+            )
+        )
         for place in places:
             error, offset = client.produced()
             if not error:
                 written[place] = offset
                 self.acked.setdefault(place, []).append((offset, value))
                 self.history.appends[place].append(Call(began, time.monotonic(), node.id, offset + 1))
-        client.socket.sendall(b"".join(wire.fetch_request(topic, FETCH_BYTES, index, offset) for (topic, index), offset in written.items()))
+        client.socket.sendall(
+            b"".join(
+                wire.fetch_request(topic, FETCH_BYTES, index, offset) for (topic, index), offset in written.items()
+            )
+        )
         for place, offset in written.items():
             error, _, records = client.fetched()
             name = "{}/{}".format(*place)
             if error == wire.OFFSET_OUT_OF_RANGE:
-                self.history.note("watermarks", f"node {node.id} has acknowledged offset {offset} of {name}, and calls it out of range", began)
+                self.history.note(
+                    "watermarks",
+                    f"node {node.id} has acknowledged offset {offset} of {name}, and calls it out of range",
+                    began,
+                )
             if not error and value in records:
                 self.served(node, place, name)
 
@@ -115,8 +128,11 @@ class Probes:
     def served(self, node, place, name):
         """Notes a service, if a client can find it: if there are other nodes, one must name this node as the leader."""
         now = time.monotonic()
-        named = [leaders.get(place) for other, (at, leaders) in list(self.views.items())
-                 if other != node.id and now - at < STALL_S_MAX]
+        named = [
+            leaders.get(place)
+            for other, (at, leaders) in list(self.views.items())
+            if other != node.id and now - at < STALL_S_MAX
+        ]
         if node.id in named or self.cluster.nodes == [node]:
             self.history.services[name].served.append(now)
 
@@ -124,7 +140,9 @@ class Probes:
     def new_topic(self, topic, node):
         """Creates a topic through a node, in the background. Its partitions must serve until the block ends."""
         began, ending = time.monotonic(), threading.Event()
-        creation = self.history.services[f"the creation of {topic} on node {node.id}"] = Service([one.id for one in self.cluster.nodes], began)
+        creation = self.history.services[f"the creation of {topic} on node {node.id}"] = Service(
+            [one.id for one in self.cluster.nodes], began
+        )
         services = [creation]
 
         def create():
@@ -138,6 +156,7 @@ class Probes:
                         services.extend(self.add(topic, [[] for _ in partitions], creation.ended))
                         return
                 ending.wait(TURN_S)
+
         thread = threading.Thread(target=create, daemon=True)
         thread.start()
         yield
@@ -151,4 +170,6 @@ class Probes:
 
 def partition_of(key):
     """Returns the partition of an internal topic that has a group or a transactional id, from Java's hash."""
-    return functools.reduce(lambda hashed, letter: (31 * hashed + ord(letter)) & 0x7FFF_FFFF, key, 0) % OFFSETS_PARTITIONS
+    return (
+        functools.reduce(lambda hashed, letter: (31 * hashed + ord(letter)) & 0x7FFF_FFFF, key, 0) % OFFSETS_PARTITIONS
+    )

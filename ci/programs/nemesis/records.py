@@ -1,4 +1,5 @@
 """The checks of stored records: the logs that a new consumer gets, and the copy of each node."""
+
 import collections
 import subprocess
 
@@ -23,7 +24,11 @@ def bulk_faults(reader, ledgers):
         values = {message.offset(): message.value() for message in found[log.index]}
         if missing := [offset for offset in range(end) if offset not in values]:
             yield "lost", f"a new consumer misses {len(missing)} records of {log.name}, from offset {missing[0]} on"
-        if wrong := [offset for offset, value in values.items() if offset >= len(log.records) or value != log.records[offset].value]:
+        if wrong := [
+            offset
+            for offset, value in values.items()
+            if offset >= len(log.records) or value != log.records[offset].value
+        ]:
             yield "misread", f"a new consumer gets {len(wrong)} wrong records of {log.name}, from offset {wrong[0]} on"
 
 
@@ -33,7 +38,10 @@ def probe_faults(reader, acked):
         for index in (index for name, index in acked if name == topic and found is not None):
             stored = {(message.offset(), message.value()) for message in found[index]}
             if missing := [record for record in acked[topic, index] if record not in stored]:
-                yield "lost", f"{topic}/{index} lacks {len(missing)} records of the probes, from offset {missing[0][0]} on"
+                yield (
+                    "lost",
+                    f"{topic}/{index} lacks {len(missing)} records of the probes, from offset {missing[0][0]} on",
+                )
 
 
 def read(reader, topic):
@@ -49,8 +57,14 @@ def copy_of(node, topic, index):
     found, start = [], "from=earliest"
     while True:
         page = node.api(f"topics/{topic}/partitions/{index}/records?{start}&limit={PAGE_RECORDS}")
-        found += [Stored(record["offset"], bytes_of(record["key"]), record["value"] and (record["value"]["bytes"], hash(bytes_of(record["value"]))))
-                  for record in page["records"]]
+        found += [
+            Stored(
+                record["offset"],
+                bytes_of(record["key"]),
+                record["value"] and (record["value"]["bytes"], hash(bytes_of(record["value"]))),
+            )
+            for record in page["records"]
+        ]
         if page["next_offset"] >= page["end_offset"]:
             return found
         if start == f"offset={page['next_offset']}":
@@ -70,7 +84,10 @@ def copy_faults(name, copies, keys, is_compacted):
     kept = {node: set(live(records) if is_compacted else records) for node, records in copies.items()}
     if differing := set.union(*kept.values()) - set.intersection(*kept.values()):
         offset = min(record.offset for record in differing)
-        yield "replicas", f"the copies of {name} differ from offset {offset} on; records by node: { {node: len(found) for node, found in kept.items()} }"
+        yield (
+            "replicas",
+            f"the copies of {name} differ from offset {offset} on; records by node: { {node: len(found) for node, found in kept.items()} }",
+        )
 
 
 def live(records):
@@ -80,13 +97,20 @@ def live(records):
 
 def replica_faults(cluster, topic, keys, read_copy, within_s):
     """Returns the faults of the copies of a topic that nobody writes. A follower may take a moment to apply the end."""
+
     def faults():
         try:
             for index, replicas in enumerate(cluster.replicas_of(topic)):
                 copies = {node: read_copy(cluster.node(node), topic, index) for node in replicas}
-                yield from copy_faults(f"{topic}/{index}", copies, topic == load.KEYS and keys[index], topic in (load.KEYS, probes.OFFSETS_TOPIC))
+                yield from copy_faults(
+                    f"{topic}/{index}",
+                    copies,
+                    topic == load.KEYS and keys[index],
+                    topic in (load.KEYS, probes.OFFSETS_TOPIC),
+                )
         except OSError as error:
             yield "replicas", f"a copy of {topic} cannot be read: {error}"
+
     return until([], lambda: list(faults()), within_s, 3)
 
 
@@ -98,11 +122,17 @@ def verify_faults(node, within_s):
         status, output = node.ask("verify", within_s=VERIFY_S_MAX)
         outputs.append(output)
         return status
+
     if (status := until(0, look, within_s, 2)) != 0:
         yield "verify", f"it ends with {status}: {' / '.join(outputs[-1].strip().splitlines()[:4])[:400]}"
 
 
 def file_faults(node):
-    done = subprocess.run([node.binary, "inspect", node.data, "--verify"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    done = subprocess.run(
+        [node.binary, "inspect", node.data, "--verify"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    )
     if done.returncode:
-        yield "files", f"node {node.id}: {' '.join(done.stdout.split('byte  what')[-1].replace(node.data + '/', '').split())[:400]}"
+        yield (
+            "files",
+            f"node {node.id}: {' '.join(done.stdout.split('byte  what')[-1].replace(node.data + '/', '').split())[:400]}",
+        )

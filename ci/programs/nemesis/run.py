@@ -1,4 +1,5 @@
 """One run with faults: the load, the faults that a seed draws, and the judgement."""
+
 import concurrent.futures
 import contextlib
 import itertools
@@ -83,7 +84,9 @@ class Run:
     def upgrade_to(self, binary):
         """Plans a rolling upgrade. Nodes that join already have the new binary."""
         self.cluster.binary, self.old_level = binary, self.cluster.nodes[0].api("cluster")["feature_level"]
-        self.checks = self.checks | {"upgrade": "faults have hit a mix of two binaries, and then all nodes have reached a higher feature level"}
+        self.checks = self.checks | {
+            "upgrade": "faults have hit a mix of two binaries, and then all nodes have reached a higher feature level"
+        }
 
     def play(self, kinds, seconds, rounds_min, has_moves):
         """Returns the outcome of a run with faults of these kinds. It goes on after `seconds` if it has had too few rounds,
@@ -101,8 +104,16 @@ class Run:
                     break
         if self.old_level:
             self.history.note("upgrade", "the run has ended before the feature level was raised")
-        for judge in filter(None, (self.judge_records, self.queues and self.queues.judge, self.drill and self.judge_bucket,
-                                   self.runbooks and self.runbooks.play, self.judge_files)):
+        for judge in filter(
+            None,
+            (
+                self.judge_records,
+                self.queues and self.queues.judge,
+                self.drill and self.judge_bucket,
+                self.runbooks and self.runbooks.play,
+                self.judge_files,
+            ),
+        ):
             with self.judging_anyway():
                 judge()
         return self.outcome()
@@ -148,8 +159,12 @@ class Run:
 
     def create_topics(self):
         with wire.Client(self.cluster.bootstrap) as client:
-            client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), (load.COMMON | self.topic_settings).items(),
-                                 self.factor_of(probes.TOPIC))
+            client.create_topics(
+                [probes.TOPIC],
+                3 * len(self.cluster.nodes),
+                (load.COMMON | self.topic_settings).items(),
+                self.factor_of(probes.TOPIC),
+            )
             for topic, settings in load.TOPICS.items():
                 settings = self.with_tiering(topic, settings) | self.topic_settings
                 client.create_topics([topic], load.PARTITIONS, settings.items(), self.factor_of(topic))
@@ -202,23 +217,41 @@ class Run:
             node.binary = self.cluster.binary
             is_whole = self.heal()
             ended = time.monotonic()
-            self.history.faults.append(Fault("a new binary", [node.id], kind="upgrade", began=now, held=now,
-                                             ended=ended, healed=ended, is_visible=False))
+            self.history.faults.append(
+                Fault(
+                    "a new binary",
+                    [node.id],
+                    kind="upgrade",
+                    began=now,
+                    held=now,
+                    ended=ended,
+                    healed=ended,
+                    is_visible=False,
+                )
+            )
             return is_whole
         if self.old_level:
             print(f"{now - self.began:4.0f} s  {self.cluster.order('upgrade').strip()}")
-            if behind := self.outlast(lambda: [node.id for node in self.cluster.nodes if node.api("cluster")["feature_level"] <= self.old_level]):
-                self.history.note("upgrade", f"not all nodes have left the feature level {self.old_level}: {behind}", now)
+            if behind := self.outlast(
+                lambda: [
+                    node.id for node in self.cluster.nodes if node.api("cluster")["feature_level"] <= self.old_level
+                ]
+            ):
+                self.history.note(
+                    "upgrade", f"not all nodes have left the feature level {self.old_level}: {behind}", now
+                )
             self.old_level = None
         return True
 
     def outlast(self, lack):
         """Waits for moves, until the function `lack` returns nothing. Returns None, or its last result."""
+
         def look():
             try:
                 return lack() or None
             except OSError as error:
                 return str(error)
+
         return until(None, look, MOVED_WITHIN_S, LOOK_S)
 
     def strike(self, number, kind, chance, has_moves=False):
@@ -235,19 +268,32 @@ class Run:
 
     def idle_shards(self):
         pages = {node: node.get("/metrics")[1] for node in self.cluster.nodes}
-        return [f"{shard} of node {node.id}" for node, page in pages.items() for shard in range(node.shards)
-                if not re.search(rf'^ouzel_partitions{{shard="{shard}"}} [1-9]', page, re.MULTILINE)]
+        return [
+            f"{shard} of node {node.id}"
+            for node, page in pages.items()
+            for shard in range(node.shards)
+            if not re.search(rf'^ouzel_partitions{{shard="{shard}"}} [1-9]', page, re.MULTILINE)
+        ]
 
     def has_acknowledged_early(self):
-        return any(re.search(r"^ouzel_early_acks_total\S* [1-9]", node.get("/metrics")[1], re.MULTILINE)
-                   for node in self.cluster.nodes if node.runs())
+        return any(
+            re.search(r"^ouzel_early_acks_total\S* [1-9]", node.get("/metrics")[1], re.MULTILINE)
+            for node in self.cluster.nodes
+            if node.runs()
+        )
 
     @contextlib.contextmanager
     def fault(self, kind, chance, has_moves, overlaps=False):
         """Holds a fault during the block, and notes it in the history."""
         began = time.monotonic()
         with self.begin(kind, chance) as fault:
-            fault.kind, fault.began, fault.held, fault.has_moves, fault.overlaps = kind, began, time.monotonic(), has_moves, overlaps
+            fault.kind, fault.began, fault.held, fault.has_moves, fault.overlaps = (
+                kind,
+                began,
+                time.monotonic(),
+                has_moves,
+                overlaps,
+            )
             self.history.faults.append(fault)
             print(f"{began - self.began:4.0f} s  {'+ ' * overlaps}{kind} of {fault.nodes}: {fault.text}")
             if len(self.history.faults) % self.burst_every == 0:
@@ -274,8 +320,13 @@ class Run:
         """Waits during a fault. Meanwhile a topic is created, and each node is asked for its status."""
         node = chance.choice([node for node in self.cluster.nodes if not fault.takes_majority([node.id])])
         time.sleep(NEW_TOPIC_AFTER_S)
-        with self.probes.new_topic(topic, node), concurrent.futures.ThreadPoolExecutor(4 * len(self.cluster.nodes)) as pool:
-            for after_s in itertools.takewhile(lambda at: at < hold_s - 1, itertools.count(NOTICED_WITHIN_S, STATUS_EVERY_S)):
+        with (
+            self.probes.new_topic(topic, node),
+            concurrent.futures.ThreadPoolExecutor(4 * len(self.cluster.nodes)) as pool,
+        ):
+            for after_s in itertools.takewhile(
+                lambda at: at < hold_s - 1, itertools.count(NOTICED_WITHIN_S, STATUS_EVERY_S)
+            ):
                 time.sleep(max(0, fault.held + after_s - time.monotonic()))
                 for asked in self.cluster.nodes:
                     pool.submit(self.ask_status, asked)
@@ -294,7 +345,11 @@ class Run:
         def lack():
             for node in self.cluster.nodes:
                 if node.has_failed() and not attend(node):
-                    self.history.note("ended", f"node {node.id} ended with {node.process.returncode}: {node.last_words()}", time.monotonic())
+                    self.history.note(
+                        "ended",
+                        f"node {node.id} ended with {node.process.returncode}: {node.last_words()}",
+                        time.monotonic(),
+                    )
                     # The run has failed. It goes on with an empty disk, because it may find more.
                     if node in failed:
                         node.wipe()
@@ -306,6 +361,7 @@ class Run:
                 return self.cluster.lack() or self.cluster.nodes[0].complaint(STATUS_S_MAX)
             except RuntimeError as error:
                 return str(error)
+
         if reason := until(None, lack, within_s, LOOK_S):
             self.history.note("healing", f"the cluster is not whole after {within_s} s: {reason}", time.monotonic())
         return not reason
@@ -320,21 +376,32 @@ class Run:
                 self.history.note("failed", f"{stream.name} gets no acknowledgement from the partitions {silent}")
             try:
                 stream.end()
-                self.note((rule, f"{stream.name}: {text}") for rule, texts in stream.faults(self.reader).items() for text in texts)
+                self.note(
+                    (rule, f"{stream.name}: {text}")
+                    for rule, texts in stream.faults(self.reader).items()
+                    for text in texts
+                )
             except RuntimeError as error:
                 self.history.note("failed", str(error))
-        ends = {f"{load.LIBRDKAFKA}/{index}": len(acked) for index, acked in enumerate(self.streams[load.CLIENTS.index(load.LIBRDKAFKA)].ledger.acked)}
+        ends = {
+            f"{load.LIBRDKAFKA}/{index}": len(acked)
+            for index, acked in enumerate(self.streams[load.CLIENTS.index(load.LIBRDKAFKA)].ledger.acked)
+        }
         until([], lambda: self.groups.behind(ends), CLIENTS_WITHIN_S)
         self.note(("groups", text) for text in self.groups.faults(ends))
 
     def judge_records(self):
         ledgers = self.records.ledgers
         self.note(("failed", text) for text in self.records.refusals)
-        self.note(("reordered", f"{log.name}: {text}") for log in itertools.chain(*ledgers.values()) for text in log.faults)
+        self.note(
+            ("reordered", f"{log.name}: {text}") for log in itertools.chain(*ledgers.values()) for text in log.faults
+        )
         self.note(records.bulk_faults(self.reader, ledgers[load.BULK]))
         self.note(records.probe_faults(self.reader, self.probes.acked))
         for topic in [*self.topics, probes.OFFSETS_TOPIC]:
-            self.note(records.replica_faults(self.cluster, topic, ledgers[load.KEYS], self.read_copy, self.settled_within_s))
+            self.note(
+                records.replica_faults(self.cluster, topic, ledgers[load.KEYS], self.read_copy, self.settled_within_s)
+            )
         self.note(records.verify_faults(self.cluster.nodes[0], self.settled_within_s))
         self.heal()
 
@@ -345,7 +412,9 @@ class Run:
         for node in self.cluster.nodes:
             node.end(is_clean=True)
             if node.has_failed():
-                self.history.note("ended", f"node {node.id} ended with {node.process.returncode} after SIGTERM: {node.last_words()}")
+                self.history.note(
+                    "ended", f"node {node.id} ended with {node.process.returncode} after SIGTERM: {node.last_words()}"
+                )
             self.note(records.file_faults(node))
 
     def note(self, found, at=None):
@@ -354,5 +423,7 @@ class Run:
 
     def outcome(self):
         acked = sum(len(events) for stream in self.streams for events in stream.ledger.acked)
-        acked += sum(log.acknowledged for log in itertools.chain(*self.records.ledgers.values())) + sum(map(len, self.probes.acked.values()))
+        acked += sum(log.acknowledged for log in itertools.chain(*self.records.ledgers.values())) + sum(
+            map(len, self.probes.acked.values())
+        )
         return Outcome.of(self.history, self.checks, self.began, self.ended, self.streams, acked)

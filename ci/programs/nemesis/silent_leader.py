@@ -4,6 +4,7 @@ Each row is a producer and a consumer on a topic of their own. The probes write 
 a consumer does not depend on its producer. In the last column, the other nodes close their clients' connections once they
 have new leaders, which makes the clients request metadata.
 """
+
 import contextlib
 import itertools
 import statistics
@@ -21,21 +22,30 @@ CLOSED_AFTER_S = 2
 CUTS = [("cut of 8 s", 8, False), ("cut of 70 s", 70, False), ("8 s, others close", 8, True)]
 RESUMED_WITHIN_S = 60
 REFRESH = {load.LIBRDKAFKA: {"topic.metadata.refresh.interval.ms": 1000}, load.JAVA: {"metadata.max.age.ms": 1000}}
-TIMEOUT = {load.LIBRDKAFKA: {"socket.timeout.ms": 2000, "socket.connection.setup.timeout.ms": 2000},
-           load.JAVA: {"request.timeout.ms": 2000, "socket.connection.setup.timeout.ms": 2000}}
+TIMEOUT = {
+    load.LIBRDKAFKA: {"socket.timeout.ms": 2000, "socket.connection.setup.timeout.ms": 2000},
+    load.JAVA: {"request.timeout.ms": 2000, "socket.connection.setup.timeout.ms": 2000},
+}
 # The client, a title, and the settings of the producer and of the consumer.
-ROWS = [row for client in load.CLIENTS for row in [
-    (client, "defaults", {}, {}),
-    (client, "not-idempotent", {"enable.idempotence": False}, {}),
-    (client, "refresh", REFRESH[client], REFRESH[client]),
-    (client, "timeout", TIMEOUT[client], TIMEOUT[client]),
-]]
+ROWS = [
+    row
+    for client in load.CLIENTS
+    for row in [
+        (client, "defaults", {}, {}),
+        (client, "not-idempotent", {"enable.idempotence": False}, {}),
+        (client, "refresh", REFRESH[client], REFRESH[client]),
+        (client, "timeout", TIMEOUT[client], TIMEOUT[client]),
+    ]
+]
 CHECKS = {"failed": "no client gives up"}
 
 
 def play(cluster, installed, directory):
     history, pauses = History(), {}
-    streams = [load.stream(installed, client, f"{client}-{title}", cluster.bootstrap, directory, TURN_MS) for client, title, *_ in ROWS]
+    streams = [
+        load.stream(installed, client, f"{client}-{title}", cluster.bootstrap, directory, TURN_MS)
+        for client, title, *_ in ROWS
+    ]
     with contextlib.ExitStack() as stack:
         with wire.Client(cluster.bootstrap) as client:
             client.create_topics([probes.TOPIC, *(stream.name for stream in streams)], load.PARTITIONS, replicas=3)
@@ -60,15 +70,24 @@ def play(cluster, installed, directory):
     for stream in streams:
         for text in stream.ledger.failed:
             history.note("failed", f"{stream.name}: {text}")
-    outcome = Outcome.of(history, CHECKS, began, ended, streams, sum(len(events) for stream in streams for events in stream.ledger.acked))
+    outcome = Outcome.of(
+        history, CHECKS, began, ended, streams, sum(len(events) for stream in streams for events in stream.ledger.acked)
+    )
     del outcome.pauses["probes"]
-    outcome.figures = [["pause in s, median (least to most)", *pauses],
-                       *([row, *(spread([outcome.longest_s(row, *period) for period in periods]) for periods in pauses.values())] for row in outcome.pauses)]
+    outcome.figures = [
+        ["pause in s, median (least to most)", *pauses],
+        *(
+            [row, *(spread([outcome.longest_s(row, *period) for period in periods]) for periods in pauses.values())]
+            for row in outcome.pauses
+        ),
+    ]
     return outcome
 
 
 def silence(cluster, node, cut_s, closes):
-    fault = Fault("from the other nodes and the clients", [node.id], kind="cut", began=time.monotonic(), held=time.monotonic())
+    fault = Fault(
+        "from the other nodes and the clients", [node.id], kind="cut", began=time.monotonic(), held=time.monotonic()
+    )
     with network.Firewall() as firewall:
         firewall.block(node, [network.CLIENTS_IP])
         firewall.separate([node], cluster.others(node))
@@ -87,7 +106,11 @@ def settle(cluster, streams, history):
     now = time.monotonic()
     for stream, kind in itertools.product(streams, ("acked", "read")):
         if silent := until([], lambda: stream.current().silent(kind, now), now + RESUMED_WITHIN_S - time.monotonic()):
-            history.note("failed", f"{stream.name}: no record of the partitions {silent} was {kind} for {RESUMED_WITHIN_S} s", now)
+            history.note(
+                "failed",
+                f"{stream.name}: no record of the partitions {silent} was {kind} for {RESUMED_WITHIN_S} s",
+                now,
+            )
 
 
 def spread(seconds):

@@ -1,4 +1,5 @@
 """The scenario `slow-links`: the nodes send to each other at 100 Mbit/s, and each of two leaders is offered twice that."""
+
 import itertools
 import threading
 import time
@@ -41,15 +42,32 @@ def play(cluster):
     began = time.monotonic()
     flood.run([[index for index, leader in leaders.items() if leader == node.id] for node in cluster.nodes])
     ended, history = time.monotonic(), History()
-    history.faults.append(Fault(f"{MEGABITS} Mbit/s to the other nodes", [node.id for node in cluster.nodes], kind="slow", began=began, held=began))
+    history.faults.append(
+        Fault(
+            f"{MEGABITS} Mbit/s to the other nodes",
+            [node.id for node in cluster.nodes],
+            kind="slow",
+            began=began,
+            held=began,
+        )
+    )
     elections = sum(term - terms.get(number, term) for number, term in terms_of(cluster).items())
     # A leader shares its link between two followers, and needs one of them.
-    share = len(flood.acked) * VALUE_BYTES / len(PRODUCERS) / (max(flood.acked.values(), default=ended) - began) / LINK_BYTES_PER_S
+    share = (
+        len(flood.acked)
+        * VALUE_BYTES
+        / len(PRODUCERS)
+        / (max(flood.acked.values(), default=ended) - began)
+        / LINK_BYTES_PER_S
+    )
     lag_s = max((flood.read.get(place, ended) - at for place, at in flood.acked.items()), default=0)
     for check, text in violations(share, elections, lag_s, flood.failures):
         history.note(check, text)
     outcome = Outcome.of(history, CHECKS, began, ended, acked=len(flood.acked))
-    outcome.figures = [["acknowledged, of a link's rate", "elections", "longest lag of the consumer"], [f"{share:.0%}", str(elections), f"{lag_s:.2f} s"]]
+    outcome.figures = [
+        ["acknowledged, of a link's rate", "elections", "longest lag of the consumer"],
+        [f"{share:.0%}", str(elections), f"{lag_s:.2f} s"],
+    ]
     return outcome
 
 
@@ -89,13 +107,21 @@ class Flood:
         consumer.join()
 
     def produce(self, settings, partitions):
-        producer = confluent_kafka.Producer({**self.settings, **settings, "queue.buffering.max.kbytes": QUEUE_KIB, "enable.idempotence": True})
+        producer = confluent_kafka.Producer(
+            {**self.settings, **settings, "queue.buffering.max.kbytes": QUEUE_KIB, "enable.idempotence": True}
+        )
         began = time.monotonic()
         for number in itertools.takewhile(lambda _: time.monotonic() < began + SECONDS, itertools.count()):
             producer.poll(0)
             time.sleep(max(0, began + number * VALUE_BYTES / (2 * LINK_BYTES_PER_S) - time.monotonic()))
             try:
-                producer.produce(TOPIC, ledger.POOL[:VALUE_BYTES], b"%d" % number, partitions[number // RUN_RECORDS % len(partitions)], on_delivery=self.delivered)
+                producer.produce(
+                    TOPIC,
+                    ledger.POOL[:VALUE_BYTES],
+                    b"%d" % number,
+                    partitions[number // RUN_RECORDS % len(partitions)],
+                    on_delivery=self.delivered,
+                )
             except BufferError:
                 continue
         if left := producer.flush(SECONDS):
@@ -108,7 +134,9 @@ class Flood:
             self.acked[message.partition(), message.key()] = time.monotonic()
 
     def consume(self):
-        consumer = confluent_kafka.Consumer({**self.settings, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error"})
+        consumer = confluent_kafka.Consumer(
+            {**self.settings, "group.id": "never-joined", "enable.auto.commit": False, "auto.offset.reset": "error"}
+        )
         consumer.assign([confluent_kafka.TopicPartition(TOPIC, index, 0) for index in range(PARTITIONS)])
         while not self.ending.is_set():
             for message in consumer.consume(100, 0.05):

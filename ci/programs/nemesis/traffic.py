@@ -4,6 +4,7 @@ A reader fetches the same records again and again from the *hot* partitions, whi
 the topics of `load.Records`, so the ledger covers the records that are written to them as they move. Reads count as
 traffic just as writes do, but they fill neither the disks nor the ledger.
 """
+
 import collections
 import concurrent.futures
 import contextlib
@@ -55,8 +56,11 @@ class Traffic:
         """Reads until a leader or the hot partitions change."""
         hot = self.hot
         with contextlib.ExitStack() as stack:
-            clients = {place: stack.enter_context(wire.Client(node.bootstrap, probes.RESPONSE_S_MAX))
-                       for place, node in self.leaders().items() if place in hot}
+            clients = {
+                place: stack.enter_context(wire.Client(node.bootstrap, probes.RESPONSE_S_MAX))
+                for place, node in self.leaders().items()
+                if place in hot
+            }
             while hot is self.hot and len(clients) == len(hot) and not ending.wait(TURN_S):
                 for (topic, index), client in clients.items():
                     client.socket.sendall(wire.fetch_request(topic, FETCH_BYTES, index))
@@ -68,7 +72,12 @@ class Traffic:
         nodes = {node.id: node for node in self.cluster.nodes}
         for node in nodes.values():
             with contextlib.suppress(OSError):
-                return {(topic, index): nodes[leader] for topic in TOPICS for index, leader in node.leaders(topic).items() if leader in nodes}
+                return {
+                    (topic, index): nodes[leader]
+                    for topic in TOPICS
+                    for index, leader in node.leaders(topic).items()
+                    if leader in nodes
+                }
         return {}
 
     def concentrate(self):
@@ -83,11 +92,18 @@ class Traffic:
         def has_moved():
             leaders = self.preferred_leaders()
             return self.move_count() > 0 and any(leaders[place] != busiest for place in self.hot)
+
         if is_first and not until(True, has_moved, MOVED_WITHIN_S, LOOK_S):
-            self.history.note("traffic", f"node {busiest} still leads {self.hot} after {MOVED_WITHIN_S} s", time.monotonic())
+            self.history.note(
+                "traffic", f"node {busiest} still leads {self.hot} after {MOVED_WITHIN_S} s", time.monotonic()
+            )
 
     def preferred_leaders(self):
-        return {(topic, index): replicas[0] for topic in TOPICS for index, replicas in enumerate(self.cluster.replicas_of(topic))}
+        return {
+            (topic, index): replicas[0]
+            for topic in TOPICS
+            for index, replicas in enumerate(self.cluster.replicas_of(topic))
+        }
 
     def move_count(self):
         nodes = [*self.cluster.nodes, *self.cluster.leaving]

@@ -3,6 +3,7 @@
 Every step runs, however long the earlier ones took. A step fails if it exceeds its limit, if it crashes, if it reports
 no check, or if it skips a check without an excuse.
 """
+
 import os
 import re
 import signal
@@ -21,9 +22,16 @@ def parser(name, text):
     made = command.parser(name, text, keep=False, profile=False)
     made.set_defaults(tier=name)
     made.add_argument("--list", action="store_true", help="print the steps instead of running them")
-    made.add_argument("--only", action="append", default=[], metavar="STEP",
-                      help="only this step, or the steps whose names begin with `STEP-`, and the builds that they need; may be repeated")
-    made.add_argument("--resume", action="store_true", help="run only the steps that have not passed with exactly these files")
+    made.add_argument(
+        "--only",
+        action="append",
+        default=[],
+        metavar="STEP",
+        help="only this step, or the steps whose names begin with `STEP-`, and the builds that they need; may be repeated",
+    )
+    made.add_argument(
+        "--resume", action="store_true", help="run only the steps that have not passed with exactly these files"
+    )
     return made
 
 

@@ -1,4 +1,5 @@
 """The stored outcomes of a tier's steps. Each one counts only for the tree with which it came about."""
+
 import contextlib
 import hashlib
 import json

@@ -1,4 +1,5 @@
 """Runs the steps of a tier side by side, as far as their loads allow."""
+
 import contextlib
 import os
 import shlex
@@ -80,8 +81,13 @@ class RunningStep:
         self.cpu_s = 0
         with open(log, "wb") as output:
             # `timeout` gives the step a process group, and passes signals on to it. SIGINT lets a suite clean up.
-            self.process = subprocess.Popen(["timeout", "--signal=INT", "--kill-after=60", str(step.within_s()), *shlex.split(step.command)],
-                                            stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=os.environ | step.environment)
+            self.process = subprocess.Popen(
+                ["timeout", "--signal=INT", "--kill-after=60", str(step.within_s()), *shlex.split(step.command)],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                env=os.environ | step.environment,
+            )
 
     def has_ended(self):
         pid, status, usage = os.wait4(self.process.pid, os.WNOHANG)
@@ -106,4 +112,12 @@ class RunningStep:
             print(f"\n== the output of {self.step.name}, from {self.log}\n{output}")
         if self.process.returncode == OVERRUN:
             print(f"{self.step.name} has exceeded its time limit of {self.step.within_s()} s")
-        return Outcome(results.passed, results.failed, results.skipped, results.excused, time.monotonic() - self.started, self.cpu_s, str(self.log))
+        return Outcome(
+            results.passed,
+            results.failed,
+            results.skipped,
+            results.excused,
+            time.monotonic() - self.started,
+            self.cpu_s,
+            str(self.log),
+        )

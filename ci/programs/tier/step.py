@@ -1,4 +1,5 @@
 """A step of a tier, and the steps that several tiers have."""
+
 import enum
 import os
 import shlex
@@ -65,7 +66,14 @@ def nextest(name, usual_s, words, load=Load.COMPUTES):
 
 
 def cargo_test(name, usual_s, words):
-    return Step(name, usual_s, f"cargo test --locked --no-fail-fast {words}", Load.COMPUTES, Results.add_cargo_test, needs=(BUILD_DEV.name,))
+    return Step(
+        name,
+        usual_s,
+        f"cargo test --locked --no-fail-fast {words}",
+        Load.COMPUTES,
+        Results.add_cargo_test,
+        needs=(BUILD_DEV.name,),
+    )
 
 
 def simulator(name, usual_s, words):
@@ -76,8 +84,14 @@ def simulator(name, usual_s, words):
 
 def on_dev(name, usual_s, words, load=Load.WAITS, needs=(), **environment):
     """Returns a suite that tests the programs of BUILD_DEV."""
-    return Step(name, usual_s, f"{words} --profile dev", load, environment={"CI_PREBUILT": "yes", **environment},
-                needs=(BUILD_DEV.name, BUILD_CLIENTS.name, *needs))
+    return Step(
+        name,
+        usual_s,
+        f"{words} --profile dev",
+        load,
+        environment={"CI_PREBUILT": "yes", **environment},
+        needs=(BUILD_DEV.name, BUILD_CLIENTS.name, *needs),
+    )
 
 
 def on_release(name, usual_s, words, load=Load.WAITS, needs=(), **environment):

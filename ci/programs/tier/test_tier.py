@@ -1,4 +1,5 @@
 """Checks that a tier cannot pass by accident, that it keeps timed steps apart, and that it resumes. Builds nothing."""
+
 import dataclasses
 import itertools
 import os
@@ -31,7 +32,9 @@ def suite(calls):
 
 
 def cargo(counts):
-    return script(f"echo 'test result: ok. {counts}; 0 measured; 0 filtered out; finished in 0.00s'", count=Results.add_cargo_test)
+    return script(
+        f"echo 'test result: ok. {counts}; 0 measured; 0 filtered out; finished in 0.00s'", count=Results.add_cargo_test
+    )
 
 
 def nextest(counts):
@@ -56,7 +59,11 @@ CASES = {
     "a suite that skips": (suite("results.skip('planted')"), False, True),
     "a suite that skips with exit code 0": (script("echo 1 passed, 0 failed, 1 skipped"), False, True),
     "a suite that lacks a privilege": (suite("results.excuse('planted', 2)"), True, True),
-    "a suite that lacks a privilege and skips more": (suite("results.excuse('planted'); results.skip('planted')"), False, True),
+    "a suite that lacks a privilege and skips more": (
+        suite("results.excuse('planted'); results.skip('planted')"),
+        False,
+        True,
+    ),
     "tests that pass": (cargo("1 passed; 0 failed; 0 ignored"), True, True),
     "an ignored test": (cargo("1 passed; 0 failed; 1 ignored"), False, True),
     "a crate without tests": (cargo("0 passed; 0 failed; 0 ignored"), False, False),
@@ -78,6 +85,7 @@ class Run:
 @pytest.fixture
 def run(tmp_path, monkeypatch, capsys):
     """A function that runs a tier for the empty repository `clone` in the current directory."""
+
     def run_tier(*steps, resumes=False):
         Path("trace").write_text("")
         status = tier.run(list(steps), History("clone", "history"), resumes)
@@ -109,10 +117,20 @@ def test_no_old_program_is_tested_after_a_failed_build(run):
 
 def test_waiting_steps_run_side_by_side_and_timed_steps_alone(run):
     def meeting(name, load, count):
-        return traced(name, f"until [ $(wc -l <trace) -ge {count} ]; do sleep 0.01; done; sleep 0.1; echo end >>trace; {PASSES}", load=load)
+        return traced(
+            name,
+            f"until [ $(wc -l <trace) -ge {count} ]; do sleep 0.01; done; sleep 0.1; echo end >>trace; {PASSES}",
+            load=load,
+        )
 
-    found = run(meeting("timed-1", Load.TIMED, 0), meeting("timed-2", Load.TIMED, 0), meeting("nemesis", Load.STALLS, 0),
-                meeting("a", Load.COMPUTES, 3), meeting("b", Load.WAITS, 3), meeting("c", Load.WAITS, 3))
+    found = run(
+        meeting("timed-1", Load.TIMED, 0),
+        meeting("timed-2", Load.TIMED, 0),
+        meeting("nemesis", Load.STALLS, 0),
+        meeting("a", Load.COMPUTES, 3),
+        meeting("b", Load.WAITS, 3),
+        meeting("c", Load.WAITS, 3),
+    )
     assert found.passes
     assert found.trace[3:] == ["end", "end", "end", "nemesis", "end", "timed-1", "end", "timed-2", "end"]
 
@@ -186,7 +204,9 @@ def test_a_tier_runs_every_program():
 
 def test_a_step_names_each_module_that_has_the_marker_full():
     steps = [*full.STEPS, *prerelease.STEPS]
-    used = {Path(command.ROOT, word) for step in steps if "not full" not in step.command for word in step.command.split()}
+    used = {
+        Path(command.ROOT, word) for step in steps if "not full" not in step.command for word in step.command.split()
+    }
     for path in Path(command.ROOT, "ci", "tests").rglob("test_*.py"):
         if "mark.full" in path.read_text():
             assert used & {path, path.parent}, path

@@ -1,4 +1,5 @@
 """The bucket and the cluster that most tests of backups start from."""
+
 import pytest
 
 from harness import nodes
@@ -15,7 +16,9 @@ def backups(testbed):
 def production(request, testbed, backups):
     """A site whose topic has the numbers below 103, most of them in chunks. A parameter gives it more nodes."""
     settings = SETTINGS | backups.settings | {"log.retention.ms": -1}
-    broker = nodes.ouzel(testbed.binary, testbed.mkdir("production"), getattr(request, "param", 1), shards=2, settings=settings)
+    broker = nodes.ouzel(
+        testbed.binary, testbed.mkdir("production"), getattr(request, "param", 1), shards=2, settings=settings
+    )
     site = Site(backups, testbed.start(broker))
     site.client.create(TOPIC)
     # A slow broker would otherwise upload fewer and larger chunks, and some tests need four.

@@ -1,4 +1,5 @@
 """A cluster with numbered records in a bucket, and the nodes that are restored from it."""
+
 import contextlib
 import json
 import subprocess
@@ -7,8 +8,12 @@ from harness import brokers, kafka, nodes
 from harness.results import until
 
 # A chunk has a few records, and a sweep follows its mark immediately.
-SETTINGS = {"remote.storage.chunk.bytes": 2048, "remote.storage.upload.interval.ms": 50, "remote.storage.delete.interval.ms": 100,
-            "log.retention.check.interval.ms": 100}
+SETTINGS = {
+    "remote.storage.chunk.bytes": 2048,
+    "remote.storage.upload.interval.ms": 50,
+    "remote.storage.delete.interval.ms": 100,
+    "log.retention.check.interval.ms": 100,
+}
 TOPIC = "orders"
 WITHIN_S = 60
 
@@ -17,7 +22,11 @@ class Site:
     """A running broker or cluster, with its folder in the bucket."""
 
     def __init__(self, backups, broker):
-        self.backups, self.broker, self.client = backups, broker, kafka.Client(broker.bootstrap, len(nodes.nodes_of(broker)))
+        self.backups, self.broker, self.client = (
+            backups,
+            broker,
+            kafka.Client(broker.bootstrap, len(nodes.nodes_of(broker))),
+        )
         self.folder = backups.directory / self.client.admin.list_topics(timeout=WITHIN_S).cluster_id
 
     def produce(self, numbers, topic=TOPIC):
@@ -30,6 +39,7 @@ class Site:
     def wait_for_tier(self, end, topic=TOPIC):
         def tier_end():
             return json.loads(self.broker.run("topic", "describe", topic, "--json"))["partitions"][0]["remote_end"] or 0
+
         assert until(True, lambda: tier_end() >= end, WITHIN_S), "the tier grows"
 
     def objects(self, kind):
@@ -55,8 +65,16 @@ class Site:
     def restore_topic(self, topic, *flags, status=0):
         """Runs `ouzel backup restore --topic` against this site. Returns its report."""
         node = nodes.nodes_of(self.broker)[-1]
-        return self.backups.report("backup", "restore", "--topic", topic, *flags, status=status,
-                                   OUZEL_ADMIN=node.admin, OUZEL_BOOTSTRAP=node.native)
+        return self.backups.report(
+            "backup",
+            "restore",
+            "--topic",
+            topic,
+            *flags,
+            status=status,
+            OUZEL_ADMIN=node.admin,
+            OUZEL_BOOTSTRAP=node.native,
+        )
 
     def warns(self, words):
         status = [self.broker.binary, "cluster", "status", "--admin", self.broker.admin]

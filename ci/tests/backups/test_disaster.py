@@ -1,4 +1,5 @@
 """Five secure nodes lose all their disks while a bank books transfers. The bank goes on from the bucket."""
+
 import collections
 import concurrent.futures
 import contextlib
@@ -27,7 +28,9 @@ class Teller:
     """An exactly-once application. It books each order on two accounts, and keeps the balances in a compacted topic."""
 
     def __init__(self, client):
-        self.producer = confluent_kafka.Producer({**client.settings, "transactional.id": USER, "linger.ms": 0, "retry.backoff.ms": 10})
+        self.producer = confluent_kafka.Producer(
+            {**client.settings, "transactional.id": USER, "linger.ms": 0, "retry.backoff.ms": 10}
+        )
         self.producer.init_transactions(WITHIN_S)
         self.consumer = client.consumer(USER, **{"enable.partition.eof": False})
         [committed] = self.consumer.committed(client.partitions(ORDERS), WITHIN_S)
@@ -74,14 +77,31 @@ def check_books(client, orders):
 
 def open_bank(deployment, cluster, orders):
     deployment.create_user(cluster, USER)
-    cluster.run("acl", "add", "--user", USER, "--operation", "all", "--topic-prefix", USER, "--group", "*", "--transactional-id", USER)
+    cluster.run(
+        "acl",
+        "add",
+        "--user",
+        USER,
+        "--operation",
+        "all",
+        "--topic-prefix",
+        USER,
+        "--group",
+        "*",
+        "--transactional-id",
+        USER,
+    )
     cluster.run("quota", "set", "--user", USER, "--produce", "100MiB")
     cluster.run("cluster", "config", "offsets.retention.minutes=99999")
     client = kafka.Client(cluster.bootstrap, 3, deployment.librdkafka(cluster, USER))
     client.create(ORDERS)
     client.create(BOOKINGS, ACCOUNT_COUNT, **{"remote.storage.enable": "true", "local.retention.ms": 1000})
-    client.create(BALANCES, ACCOUNT_COUNT, **{"cleanup.policy": "compact", "segment.ms": 500, "min.cleanable.dirty.ratio": 0.01})
-    assert client.produce(ORDERS, [{"value": json.dumps(order)} for order in orders], **{"enable.idempotence": True}) == []
+    client.create(
+        BALANCES, ACCOUNT_COUNT, **{"cleanup.policy": "compact", "segment.ms": 500, "min.cleanable.dirty.ratio": 0.01}
+    )
+    assert (
+        client.produce(ORDERS, [{"value": json.dumps(order)} for order in orders], **{"enable.idempotence": True}) == []
+    )
     return client
 
 
@@ -93,14 +113,18 @@ def back_up_under_load(cluster, teller):
         try:
             assert until(True, lambda: teller.position > 100, WITHIN_S)
             before = teller.position
-            return json.loads(cluster.run("backup", "create", "--json"))["time"], range(before, teller.position + STEP + 1, STEP)
+            return json.loads(cluster.run("backup", "create", "--json"))["time"], range(
+                before, teller.position + STEP + 1, STEP
+            )
         finally:
             ending.set()
             working.result()
 
 
 def rules_of(cluster):
-    return [cluster.run(subject, "list") for subject in ("user", "acl", "quota")], "99999" in cluster.run("cluster", "config")
+    return [cluster.run(subject, "list") for subject in ("user", "acl", "quota")], "99999" in cluster.run(
+        "cluster", "config"
+    )
 
 
 def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, seed):
@@ -108,8 +132,13 @@ def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, 
     orders = [list(zip(rng.sample(range(ACCOUNT_COUNT), 2), (amount, -amount))) for amount in range(1, ORDER_COUNT + 1)]
     deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
     url = f"file://{testbed.mkdir('bucket')}"
-    settings = {"remote.storage.url": url, "remote.storage.chunk.bytes": 2048, "remote.storage.upload.interval.ms": 1000,
-                "remote.storage.delete.interval.ms": 1000, "log.retention.check.interval.ms": 1000}
+    settings = {
+        "remote.storage.url": url,
+        "remote.storage.chunk.bytes": 2048,
+        "remote.storage.upload.interval.ms": 1000,
+        "remote.storage.delete.interval.ms": 1000,
+        "log.retention.check.interval.ms": 1000,
+    }
     cluster = deployment.cluster(5, settings=settings)
     client = open_bank(deployment, cluster, orders)
     rules = rules_of(cluster)
@@ -133,7 +162,7 @@ def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, 
     client = kafka.Client(drill.bootstrap, 1, deployment.librdkafka(drill, USER))
     with contextlib.closing(Teller(client)) as earlier:
         assert earlier.position in positions
-        check_books(client, orders[:earlier.position])
+        check_books(client, orders[: earlier.position])
     drill.kill()
 
     output_of(recover(cluster.nodes[0], "--token-file", deployment.token_file, "--node-id", 1))
@@ -142,10 +171,12 @@ def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, 
     client = kafka.Client(cluster.bootstrap, 3, deployment.librdkafka(cluster, USER))
     with contextlib.closing(Teller(client)) as successor:
         assert successor.position == teller.position, "the open transaction is aborted"
-        check_books(client, orders[:successor.position])
+        check_books(client, orders[: successor.position])
         successor.work(500, lambda: successor.position == ORDER_COUNT)
 
-    assert until({3}, lambda: set(map(len, cluster.replicas_of(BOOKINGS) + cluster.replicas_of(BALANCES))), WITHIN_S) == {3}
+    assert until(
+        {3}, lambda: set(map(len, cluster.replicas_of(BOOKINGS) + cluster.replicas_of(BALANCES))), WITHIN_S
+    ) == {3}
     cluster.order("status", "--wait", WITHIN_S)
     cluster.order("verify")
     check_books(client, orders)

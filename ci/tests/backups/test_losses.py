@@ -1,4 +1,5 @@
 """A restore brings back everything that is in the bucket, and reports exactly what is not."""
+
 import contextlib
 import json
 import pathlib
@@ -35,7 +36,9 @@ def offsets_of(chunk):
 
 def upload_all(site):
     """Moves all records into chunks, so that no upload can follow the next backup."""
-    site.broker.run("topic", "alter", TOPIC, "--config", "remote.storage.enable=true", "--config", "local.retention.ms=1")
+    site.broker.run(
+        "topic", "alter", TOPIC, "--config", "remote.storage.enable=true", "--config", "local.retention.ms=1"
+    )
     site.wait_for_tier(103)
 
 
@@ -81,12 +84,16 @@ def test_a_lost_pack_costs_only_its_own_records(backups, production, harm):
     assert (site.numbers("prices"), site.numbers()) == ([*range(9), 12], list(range(103)))
 
 
-@pytest.mark.parametrize(("harm", "index", "flags"), [
-    (pathlib.Path.unlink, -1, []),
-    (corrupt, 2, ["--verify"]),
-    pytest.param(pathlib.Path.unlink, 2, [], marks=pytest.mark.slow),
-    pytest.param(corrupt, -1, ["--verify"], marks=pytest.mark.slow),
-], ids=["newest-missing", "older-corrupt", "older-missing", "newest-corrupt"])
+@pytest.mark.parametrize(
+    ("harm", "index", "flags"),
+    [
+        (pathlib.Path.unlink, -1, []),
+        (corrupt, 2, ["--verify"]),
+        pytest.param(pathlib.Path.unlink, 2, [], marks=pytest.mark.slow),
+        pytest.param(corrupt, -1, ["--verify"], marks=pytest.mark.slow),
+    ],
+    ids=["newest-missing", "older-corrupt", "older-missing", "newest-corrupt"],
+)
 def test_a_lost_chunk_costs_only_its_own_records(backups, production, harm, index, flags):
     upload_all(production)
     production.back_up()
@@ -159,7 +166,7 @@ def test_a_restore_that_is_killed_again_and_again_still_finishes_with_every_reco
     command = [node.binary, "backup", "restore", "--from", backups.url, "--data-dir", node.data]
     for kill_count in range(200):
         with contextlib.suppress(subprocess.TimeoutExpired):
-            done = subprocess.run(command, capture_output=True, text=True, timeout=0.02 * 1.2 ** kill_count)
+            done = subprocess.run(command, capture_output=True, text=True, timeout=0.02 * 1.2**kill_count)
             break
     # The last kill may have come between the end of the restore and that of its process.
     assert done.returncode == 0 or "already contains" in done.stderr, done.stderr

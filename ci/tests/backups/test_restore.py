@@ -1,4 +1,5 @@
 """Restores, drills, the takeover of chunks, and deletion in the bucket (rules K9 to K14)."""
+
 import json
 import shutil
 
@@ -101,7 +102,9 @@ def test_a_failed_restore_cannot_start_but_can_be_repeated_and_replaces_no_data(
 
 
 @pytest.mark.parametrize("production", [1, pytest.param(3, marks=pytest.mark.slow)], indirect=True)
-def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only_needed_objects_stay(backups, production):
+def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only_needed_objects_stay(
+    backups, production
+):
     broker, kept = production.broker, []
     first = production.objects("chunks")[0]
     production.client.create("prices", **{"cleanup.policy": "compact"})
@@ -139,11 +142,16 @@ def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only
         backup = production.back_up()
         needed = json.loads(backups.run("backup", "verify", "--json", "--from", backups.url, *backup))["chunks"]
         return len(production.objects("chunks")) - needed
+
     production.stop_keeping_backups()
     assert until(0, unneeded, WITHIN_S) == 0
     earlier = set(production.objects("packs"))
     production.back_up("--full")
-    assert until(True, lambda: len(production.objects("backups")) == 1 and not earlier & set(production.objects("packs")), WITHIN_S)
+    assert until(
+        True,
+        lambda: len(production.objects("backups")) == 1 and not earlier & set(production.objects("packs")),
+        WITHIN_S,
+    )
     assert drill(backups).numbers() == production.numbers()
 
 
@@ -152,7 +160,9 @@ def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only
 def test_a_survivor_takes_the_chunks_over_too(backups, production):
     survivor = production.broker.nodes[0]
     production.broker.stop()
-    assert "has no effect" not in execute(survivor.binary, "cluster", "recover", "--data-dir", survivor.data, "--accept-loss")
+    assert "has no effect" not in execute(
+        survivor.binary, "cluster", "recover", "--data-dir", survivor.data, "--accept-loss"
+    )
     survivor.start()
     site = Site(backups, survivor)
     assert not until(False, lambda: site.warns("chunks from cluster"), WITHIN_S)

@@ -1,4 +1,5 @@
 """The cut and the packs of a backup (rules K1 to K6), as a restored node shows them."""
+
 import concurrent.futures
 import contextlib
 import itertools
@@ -19,18 +20,28 @@ ACCOUNTS = 4
 # A round trip takes six such turns, and a cut takes eight round trips. That is longer than the first hold.
 TURN_S = 0.06
 SETTINGS = {"log.retention.check.interval.ms": 100, "remote.storage.upload.interval.ms": 200}
-COMPACTED = {"cleanup.policy": "compact", "segment.ms": 100, "max.compaction.lag.ms": 100, "delete.retention.ms": 1,
-             "min.cleanable.dirty.ratio": 0.01}
+COMPACTED = {
+    "cleanup.policy": "compact",
+    "segment.ms": 100,
+    "max.compaction.lag.ms": 100,
+    "delete.retention.ms": 1,
+    "min.cleanable.dirty.ratio": 0.01,
+}
 
 
 @pytest.fixture
 def start(testbed, backups):
     """A function that starts nodes with the bucket. It returns them and a client, once they have a backup."""
+
     def started(count=1, shards=2, **settings):
-        broker = testbed.enter_context(launch.started(testbed.binary, testbed.mkdir("broker"), count, shards,
-                                                      settings=SETTINGS | backups.settings | settings))
+        broker = testbed.enter_context(
+            launch.started(
+                testbed.binary, testbed.mkdir("broker"), count, shards, settings=SETTINGS | backups.settings | settings
+            )
+        )
         backups.create(broker)
         return broker, testbed.enter_context(connected(broker))
+
     return started
 
 
@@ -190,6 +201,7 @@ def test_a_key_stays_deleted_if_its_tombstone_expires_between_two_backups(backup
     def has_key():
         client.append(topic, ("8", "new"))
         return any(record.key == b"7" for record in client.read(topic))
+
     assert until(False, has_key) is False
 
     with backups.restored(backups.create(broker)) as node, connected(node) as restored:
@@ -273,7 +285,9 @@ def test_a_new_leader_of_the_metadata_continues_the_schedule(backups, start):
     cluster, client = start(3, 1, **{"backup.interval.ms": 500})
     topic = client.create()
     client.append(topic, "kept")
-    [leader] = [cluster.node(one["leader"]) for one in cluster.nodes[0].replica_sets() if one["id"] == nodes.METADATA_SET]
+    [leader] = [
+        cluster.node(one["leader"]) for one in cluster.nodes[0].replica_sets() if one["id"] == nodes.METADATA_SET
+    ]
     leader.end()
     before = backups.objects("backups")
     assert until(True, lambda: len(backups.objects("backups") - before) >= 2)

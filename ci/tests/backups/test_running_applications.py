@@ -1,4 +1,5 @@
 """The short form of `ci/nemesis --scenario topic-restore`, on one node and without faults."""
+
 import pytest
 
 from programs.nemesis.topic_restore.incident import Incident

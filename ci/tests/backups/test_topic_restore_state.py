@@ -1,4 +1,5 @@
 """What clients, groups and queues see during and after the restore of a topic, request by request."""
+
 import contextlib
 import json
 import struct
@@ -230,9 +231,13 @@ def test_no_request_of_an_ordinary_client_reaches_an_unfinished_topic(production
     assert errors_of("DescribeTopicPartitions", 0, Topics=[{"Name": TOPIC}]) == {LEADER_NOT_AVAILABLE}
 
     rows = [{"Name": TOPIC, "Topic": TOPIC, "Partitions": [{"CurrentLeaderEpoch": -1}], "PartitionIndexes": [0]}]
-    for api, version, fields in [("Produce", 11, client.produce_fields(TOPIC, {0: wire.batch(b"x")})),
-                                 ("Fetch", 12, client.fetch_fields(TOPIC)), ("ListOffsets", 7, {"Topics": rows}),
-                                 ("OffsetForLeaderEpoch", 4, {"Topics": rows}), ("DeleteRecords", 2, {"Topics": rows})]:
+    for api, version, fields in [
+        ("Produce", 11, client.produce_fields(TOPIC, {0: wire.batch(b"x")})),
+        ("Fetch", 12, client.fetch_fields(TOPIC)),
+        ("ListOffsets", 7, {"Topics": rows}),
+        ("OffsetForLeaderEpoch", 4, {"Topics": rows}),
+        ("DeleteRecords", 2, {"Topics": rows}),
+    ]:
         assert errors_of(api, version, **fields) == {errors.NOT_LEADER_OR_FOLLOWER}, api
 
     assert production.broker.get(f"/api/v1/topics/{TOPIC}/partitions/0/records")[0] == 503
@@ -267,7 +272,9 @@ def test_an_import_only_appends_where_it_expects_the_log_to_end(production, clie
     assert [send(6), send(6, 1 << 33)] == [(True, 6), (True, (1 << 33) + 1)]
     assert send(103, 103, topic=native_id(client.topic_ids[TOPIC])) == errors.POLICY_VIOLATION
 
-    position = topic_id + native_text("billing") + native_text("") + struct.pack("<IIQ", 1, 0, 5) + native_text("") + bytes(4)
+    position = (
+        topic_id + native_text("billing") + native_text("") + struct.pack("<IIQ", 1, 0, 5) + native_text("") + bytes(4)
+    )
     assert connection.native(RESTORE_GROUP, position) == (errors.NONE, b"\0")
     assert connection.native(FINISH_RESTORE, topic_id + bytes(4))[0] == errors.NONE
     assert client.values("raw") == ["0", "5", str(1 << 33)]

@@ -1,4 +1,5 @@
 """`ouzel backup restore --topic`, which restores one topic into a running cluster."""
+
 import contextlib
 
 import pytest
@@ -10,8 +11,10 @@ from tests.backups.sites import TOPIC, add_prices, drill, missing
 
 def records_of(site, topic):
     """Returns what a `read_committed` consumer gets from each partition, with the offsets and timestamps."""
-    return {partition: [(one.offset(), one.timestamp(), one.key(), one.value()) for one in messages]
-            for partition, messages in site.client.messages(topic).items()}
+    return {
+        partition: [(one.offset(), one.timestamp(), one.key(), one.value()) for one in messages]
+        for partition, messages in site.client.messages(topic).items()
+    }
 
 
 def offsets_of(site, topic):

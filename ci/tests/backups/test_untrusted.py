@@ -1,4 +1,5 @@
 """The backup commands trust neither the node that names a bucket, nor whoever can write to that bucket."""
+
 import socket
 import struct
 
@@ -15,8 +16,13 @@ def test_no_command_contacts_an_endpoint_that_only_a_node_has_named(testbed, bac
     credentials = testbed.mkdir("node") + "/credentials"
     with open(credentials, "w") as file:
         file.write("[default]\naws_access_key_id=a\naws_secret_access_key=b\n")
-    node = testbed.ouzel(settings={"remote.storage.url": "s3://b/ouzel", "remote.storage.endpoint": endpoint,
-                                   "remote.storage.credentials.file": credentials})
+    node = testbed.ouzel(
+        settings={
+            "remote.storage.url": "s3://b/ouzel",
+            "remote.storage.endpoint": endpoint,
+            "remote.storage.credentials.file": credentials,
+        }
+    )
 
     refusal = backups.report("backup", *words, "-b", node.bootstrap, "--credentials-file", credentials, status=1)
     assert f"add --endpoint {endpoint}" in refusal
@@ -33,12 +39,24 @@ def test_the_token_reveals_swapped_topic_names_to_every_command_that_reads_a_bac
     assert "is intact" in node.run("backup", "verify")
 
     newest = max(backups.objects("backups"))
-    swapped = newest.read_bytes()[:-4].replace(b"payments", b"\0swapped").replace(b"web-logs", b"payments").replace(b"\0swapped", b"web-logs")
+    swapped = (
+        newest.read_bytes()[:-4]
+        .replace(b"payments", b"\0swapped")
+        .replace(b"web-logs", b"payments")
+        .replace(b"\0swapped", b"web-logs")
+    )
     newest.write_bytes(swapped + struct.pack("<I", wire.crc32c(swapped)))
 
     cluster = ["restore", "--from", backups.url, "--data-dir", deployment.path("restored")]
     topic = ["restore", "--topic", "web-logs", "--as", "copy"]
-    for words in ["verify"], ["verify", "--quick"], cluster, [*cluster, "--without-users"], topic, [*topic, "--trust-backup"]:
+    for words in (
+        ["verify"],
+        ["verify", "--quick"],
+        cluster,
+        [*cluster, "--without-users"],
+        topic,
+        [*topic, "--trust-backup"],
+    ):
         done = node.command_line("backup", *words)
         assert done.returncode == 1 and "someone has changed it" in done.stdout + done.stderr, words
 
@@ -51,7 +69,9 @@ def test_the_token_reveals_swapped_topic_names_to_every_command_that_reads_a_bac
     assert "no token vouches for this backup" in node.run("backup", *cluster, "--without-users")
 
 
-def test_a_secure_cluster_only_takes_a_topic_from_a_backup_with_another_token_if_the_user_insists(testbed, production, backups):
+def test_a_secure_cluster_only_takes_a_topic_from_a_backup_with_another_token_if_the_user_insists(
+    testbed, production, backups
+):
     cluster, *_ = production.back_up()
     node = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1)
     words = ["backup", "restore", "--topic", "orders", "--from", backups.url, cluster]

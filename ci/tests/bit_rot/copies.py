@@ -1,4 +1,5 @@
 """Small brokers on copies of a data directory."""
+
 import shutil
 
 from harness import brokers

@@ -1,4 +1,5 @@
 """The places of all kinds of structures in a data directory."""
+
 import functools
 import json
 import operator
@@ -54,9 +55,14 @@ class Layout:
     @functools.cached_property
     def log_of_groups(self):
         """Returns the directory of the largest partition of `__consumer_offsets`."""
-        described = json.loads(subprocess.run([self.binary, "inspect", self.data_dir, "--json"], check=True, capture_output=True).stdout)
-        sizes = {row["partition_id"]: row["segment_bytes"] for row in described["partitions"]
-                 if (row["partition"] or "").startswith("__consumer_offsets")}
+        described = json.loads(
+            subprocess.run([self.binary, "inspect", self.data_dir, "--json"], check=True, capture_output=True).stdout
+        )
+        sizes = {
+            row["partition_id"]: row["segment_bytes"]
+            for row in described["partitions"]
+            if (row["partition"] or "").startswith("__consumer_offsets")
+        }
         return f"partitions/{max(sizes, key=sizes.get):016x}/"
 
     @property
@@ -102,7 +108,7 @@ def blocks(data_dir, path, magic):
     """Returns the positions of the blocks with this magic."""
     with open(os.path.join(data_dir, path), "rb") as file:
         content = file.read()
-    return [at for at in range(0, len(content), 4096) if content[at:at + 4] == magic]
+    return [at for at in range(0, len(content), 4096) if content[at : at + 4] == magic]
 
 
 def middle(positions):

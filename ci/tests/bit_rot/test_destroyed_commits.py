@@ -1,6 +1,7 @@
 """Destroys a commit of a journal, starts with --accept-loss, writes, and restarts twice with other numbers of shards. A
 case fails if a start fails, if the log does not name a lost offset, or if a retry of a lost batch counts as stored.
 """
+
 import collections
 import glob
 import os
@@ -131,20 +132,24 @@ def journals(data_dir):
         for path in glob.glob(os.path.join(directory, "*.journal")):
             with open(path, "rb") as file:
                 content = file.read()
-            starts = (at for at in range(0, len(content), BLOCK) if content[at:at + 4] == b"OZJC")
-            commits += [Commit(data_dir, path, at, content[at:at + 64]) for at in starts]
+            starts = (at for at in range(0, len(content), BLOCK) if content[at : at + 4] == b"OZJC")
+            commits += [Commit(data_dir, path, at, content[at : at + 64]) for at in starts]
         found.append(sorted(commits, key=lambda commit: commit.sequence))
     return found
 
 
 def kill_when_witnessed(broker):
     """Kills a broker once the witnesses prove all commits."""
-    assert until(True, lambda: all(commits[-1].is_witnessed(broker.data) for commits in journals(broker.data) if commits)), "no witness"
+    assert until(
+        True, lambda: all(commits[-1].is_witnessed(broker.data) for commits in journals(broker.data) if commits)
+    ), "no witness"
     broker.kill()
 
 
 def commit_offset(client, offset):
-    assert until(0, lambda: client.find_coordinator(GROUP) or client.commit(GROUP, "small", offset, ""), every_s=0.02) == 0, "no commit"
+    assert (
+        until(0, lambda: client.find_coordinator(GROUP) or client.commit(GROUP, "small", offset, ""), every_s=0.02) == 0
+    ), "no commit"
 
 
 def send(client, topic, batch):
@@ -205,15 +210,17 @@ def read(broker):
 
 def check_losses(sound, found, log_text):
     """Checks that the log names exactly the missing batches. Returns their number."""
-    discarded = {(topic, int(index)): range(int(first), int(end)) for topic, index, first, end in DISCARDED.findall(log_text)}
+    discarded = {
+        (topic, int(index)): range(int(first), int(end)) for topic, index, first, end in DISCARDED.findall(log_text)
+    }
     unknown = {(topic, int(index)): int(first) for topic, index, first in MAY_BE_LOST.findall(log_text)}
     missing = 0
     for place, batches in sound.items():
         named = discarded.get(place, range(0))
         kept = [batch for batch in batches if batch[0] not in named and batch[0] < unknown.get(place, batch[1])]
         skipped = [(named.start, named.stop)] if named else []
-        assert found[place][:len(kept)] == kept, f"{place}: a batch is missing or changed without a report"
-        assert [batch[:2] for batch in found[place][len(kept):]] == skipped, f"{place}: {named} is not skipped"
+        assert found[place][: len(kept)] == kept, f"{place}: a batch is missing or changed without a report"
+        assert [batch[:2] for batch in found[place][len(kept) :]] == skipped, f"{place}: {named} is not skipped"
         missing += len(batches) - len(kept)
     return missing
 
@@ -225,7 +232,9 @@ def write(broker, sent, found):
             if not any(base == offset and stored[16:] == batch[16:] for base, _, stored in found[topic, 0]):
                 error, again = send(client, topic, batch)
                 end = found[topic, 0][-1][1] if found[topic, 0] else 0
-                assert error == 0 and again >= end, f"the retry of {topic} at {offset} gets error {error}, offset {again}"
+                assert error == 0 and again >= end, (
+                    f"the retry of {topic} at {offset} gets error {error}, offset {again}"
+                )
         for topic in TOPICS:
             client.produce(topic, b"new", timestamp=-1)
         commit_offset(client, 100)
@@ -253,7 +262,9 @@ def survive(broker, sent, sound, rng):
         broker.start()
         assert read(broker) == expected, "a restart has changed a partition"
         with wire.Client(broker.bootstrap) as client:
-            assert until((100, 0), lambda: client.committed(GROUP, "small"), every_s=0.02) == (100, 0), "a commit is lost"
+            assert until((100, 0), lambda: client.committed(GROUP, "small"), every_s=0.02) == (100, 0), (
+                "a commit is lost"
+            )
     return f"{missing} batches, all named"
 
 

@@ -1,6 +1,7 @@
 """Flips a bit in every kind of structure in a data directory, starts a broker on it, and reads everything back. A case
 fails if the broker does not start, if it serves a wrong byte, or if records are missing without an error or a log line.
 """
+
 import os
 import random
 import re
@@ -26,14 +27,18 @@ NOW_MS = int(time.time() * 1000)
 WIDE_PARTITIONS = 64
 WIDE_COMMITS_MAX = 512
 # Log lines about lost records or commits, and about losses that only the broker can notice.
-TOLD = re.compile(r"damaged records|the log that stores groups is damaged|torn tail cut|commit discarded|records are being discarded")
+TOLD = re.compile(
+    r"damaged records|the log that stores groups is damaged|torn tail cut|commit discarded|records are being discarded"
+)
 NOTED = re.compile(r"damaged|repaired|corrected|torn tail|second copy|skipped an invalid")
 # The places in the directory of each fixture.
 PLACES = {"stopped": places.AFTER_A_STOP, "killed": places.IN_A_JOURNAL, "snapshotted": places.AFTER_A_SNAPSHOT}
 
 
 @pytest.mark.parametrize("draw", [1, *[pytest.param(draw, marks=pytest.mark.slow) for draw in (2, 3, 4)]])
-@pytest.mark.parametrize(("state", "structure"), [(state, structure) for state in PLACES for structure in PLACES[state]])
+@pytest.mark.parametrize(
+    ("state", "structure"), [(state, structure) for state in PLACES for structure in PLACES[state]]
+)
 def test_a_flipped_bit_is_repaired_or_reported(request, testbed, rng, state, structure, draw):
     original = request.getfixturevalue(state)
     broker = broker_on_copy(testbed, original.data_dir)
@@ -183,7 +188,9 @@ def read_batches(client, expected):
 
 
 def wait_for_coordinator(client, group, within_s=WITHIN_S):
-    error = until(0, lambda: client.find_coordinator(group) or client.committed(group, "kafka")[1], within_s, every_s=0.05)
+    error = until(
+        0, lambda: client.find_coordinator(group) or client.committed(group, "kafka")[1], within_s, every_s=0.05
+    )
     assert error == 0, f"{group} has no coordinator"
 
 
@@ -196,8 +203,11 @@ def judge(sound, found, log_text):
         if now is None:
             wrong.append(f"{place[0]}-{place[1]} is gone")
             continue
-        wrong += [f"{place[0]}-{place[1]}: other bytes at {base}" for base, batch in now.items()
-                  if base in batches and batches[base] != batch]
+        wrong += [
+            f"{place[0]}-{place[1]}: other bytes at {base}"
+            for base, batch in now.items()
+            if base in batches and batches[base] != batch
+        ]
         missing = [base for base in batches if base not in now]
         if missing:
             lost[place] = missing

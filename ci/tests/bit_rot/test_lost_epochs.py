@@ -1,4 +1,5 @@
 """A transactional id works again after its coordinator's log has lost epochs that a healthy topic has seen (rule X13)."""
+
 import glob
 import os
 import pathlib

@@ -1,4 +1,5 @@
 """Only one copy of a cluster writes to its bucket, and only to one bucket (docs/design/tiered-storage.md)."""
+
 import os
 import shutil
 from pathlib import Path
@@ -41,7 +42,9 @@ def tiered_topic(broker, replicas=1):
     return topic
 
 
-@pytest.mark.parametrize("executor", ["own", pytest.param("epoll", marks=pytest.mark.slow), pytest.param("glommio", marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "executor", ["own", pytest.param("epoll", marks=pytest.mark.slow), pytest.param("glommio", marks=pytest.mark.slow)]
+)
 def test_a_copied_node_only_reads_until_it_takes_over_from_its_original(testbed, executor):
     node = testbed.ouzel(settings={**settings_of(testbed), "executor": executor})
     topic = tiered_topic(node)

@@ -1,4 +1,5 @@
 """A broker on SeaweedFS: credentials, TLS, outages, damage, and a restore."""
+
 import concurrent.futures
 import contextlib
 import json
@@ -54,8 +55,21 @@ def start_tiered(testbed, settings):
 
 def test_doctor_names_each_mistake_in_the_access_and_no_secret(testbed, s3):
     key, certificate, both = (Path(testbed.path(name)) for name in ("key", "certificate", "both"))
-    openssl("req", "-x509", *NEW_KEY, "-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1",
-            "-addext", "basicConstraints=CA:FALSE", "-keyout", key, "-out", certificate)
+    openssl(
+        "req",
+        "-x509",
+        *NEW_KEY,
+        "-subj",
+        "/CN=s3",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-addext",
+        "basicConstraints=CA:FALSE",
+        "-keyout",
+        key,
+        "-out",
+        certificate,
+    )
     both.write_text(key.read_text() + certificate.read_text())
     tls = {"remote.storage.endpoint": testbed.enter_context(buckets.FaultyProxy(s3.endpoint, both)).endpoint}
     no_file, nobody = {"remote.storage.credentials.file": "none"}, f"http://127.0.0.1:{free_ports()}"
@@ -66,7 +80,11 @@ def test_doctor_names_each_mistake_in_the_access_and_no_secret(testbed, s3):
         ({**no_file, "remote.storage.url": f"s3://{buckets.BUCKET}"}, variables, "good: "),
         (tls, {"SSL_CERT_FILE": certificate}, "good: "),
         (tls, {}, "certificate"),
-        (no_file, {**variables, "AWS_SECRET_ACCESS_KEY": buckets.SECRET * 2}, "access is denied (HTTP 403: SignatureDoesNotMatch"),
+        (
+            no_file,
+            {**variables, "AWS_SECRET_ACCESS_KEY": buckets.SECRET * 2},
+            "access is denied (HTTP 403: SignatureDoesNotMatch",
+        ),
         (no_file, {"AWS_METADATA_ENDPOINT": nobody}, "no credentials are configured"),
         ({"remote.storage.credentials.file": certificate}, {}, "expected aws_access_key_id"),
         ({"remote.storage.url": "s3://unknown", "remote.storage.read.only": "true"}, {}, "NoSuchBucket"),
@@ -144,7 +162,17 @@ def test_a_restored_node_copies_its_chunks_and_a_listing_has_several_pages(testb
     assert made["time"] in [backup["time"] for backup in listed]
     assert len(listed) == len([key for key in s3.keys() if "/backups/0" in key])
     execute(testbed.binary, "backup", "verify", *source, "--cluster", cluster)
-    advice = execute(testbed.binary, "backup", "restore", *source, "--region=us-east-1", "--cluster", cluster, "--data-dir", node.data)
+    advice = execute(
+        testbed.binary,
+        "backup",
+        "restore",
+        *source,
+        "--region=us-east-1",
+        "--cluster",
+        cluster,
+        "--data-dir",
+        node.data,
+    )
     for key, value in {**s3.settings(), "remote.storage.region": "us-east-1"}.items():
         assert f"--set {key}={value}" in advice
 
@@ -164,8 +192,20 @@ def test_a_restore_outlasts_a_store_that_responds_with_503(testbed, s3):
 
     proxy = testbed.enter_context(buckets.FaultyProxy(s3.endpoint))
     proxy.fault = "throttle"
-    restore = [testbed.binary, "backup", "restore", "--from", s3.url, f"--cluster={cluster}", "--data-dir", node.data,
-               "--endpoint", proxy.endpoint, "--credentials-file", str(s3.credentials)]
+    restore = [
+        testbed.binary,
+        "backup",
+        "restore",
+        "--from",
+        s3.url,
+        f"--cluster={cluster}",
+        "--data-dir",
+        node.data,
+        "--endpoint",
+        proxy.endpoint,
+        "--credentials-file",
+        str(s3.credentials),
+    ]
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         restoring = pool.submit(execute, *restore)
         # A node gives a request up after four attempts.

@@ -1,6 +1,7 @@
 """The three clouds' protocols and credentials, proxies, SSE-KMS and Object Lock. `harness.emulators` explains what
 stands in for each cloud.
 """
+
 import base64
 import datetime
 import json
@@ -27,20 +28,32 @@ RCLONE = ("rclone", ("rclone=1.73.3",))
 NO_FILE = {"remote.storage.credentials.file": "none"}
 GOOD = "good: "
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
-OBJECT_LOCK = (b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
-               b"<Mode>COMPLIANCE</Mode><Days>14</Days></DefaultRetention></Rule></ObjectLockConfiguration>")
+OBJECT_LOCK = (
+    b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>"
+    b"<Mode>COMPLIANCE</Mode><Days>14</Days></DefaultRetention></Rule></ObjectLockConfiguration>"
+)
 
 
 @pytest.fixture(autouse=True)
 def no_cloud_variables(monkeypatch):
     """Keeps the developer's own cloud credentials and proxy away from ouzel."""
     for name in list(os.environ):
-        if name.startswith(("AWS_", "AZURE_", "GOOGLE_")) or name.upper() in ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"):
+        if name.startswith(("AWS_", "AZURE_", "GOOGLE_")) or name.upper() in (
+            "HTTP_PROXY",
+            "HTTPS_PROXY",
+            "ALL_PROXY",
+            "NO_PROXY",
+        ):
             monkeypatch.delenv(name)
 
     # A node that finds no credentials asks its host's metadata server, which must not be a real one.
     nobody = f"127.0.0.1:{free_ports()}"
-    for name, scheme in {"AWS_METADATA_ENDPOINT": "http://", "IDENTITY_ENDPOINT": "http://", "GCE_METADATA_HOST": "", "GCE_METADATA_IP": ""}.items():
+    for name, scheme in {
+        "AWS_METADATA_ENDPOINT": "http://",
+        "IDENTITY_ENDPOINT": "http://",
+        "GCE_METADATA_HOST": "",
+        "GCE_METADATA_IP": "",
+    }.items():
         monkeypatch.setenv(name, scheme + nobody)
 
 
@@ -84,7 +97,9 @@ def expect_findings(testbed, store, cases):
     for settings, environment, expected in cases:
         finding = doctor(testbed, store.settings() | settings, status=None, **defaults | environment)
         assert expected in finding, f"{finding}, with {settings} and {list(environment)}"
-        assert not any(secret in finding for secret in (buckets.SECRET, emulators.ACCOUNT_KEY, "sig=", "PRIVATE KEY")), finding
+        assert not any(
+            secret in finding for secret in (buckets.SECRET, emulators.ACCOUNT_KEY, "sig=", "PRIVATE KEY")
+        ), finding
 
 
 def write(path, text):
@@ -117,13 +132,21 @@ def test_gcs_accepts_a_service_account_from_each_source_and_gets_checksums(testb
     write(f"{home}/.config/gcloud/application_default_credentials.json", account)
     stranger = json.loads(account) | {"private_key": openssl("genpkey", "-algorithm", "RSA").decode()}
 
-    expect_findings(testbed, gcs, [
-        ({}, {}, GOOD),
-        (NO_FILE, {"GOOGLE_SERVICE_ACCOUNT_KEY": account}, GOOD),
-        (NO_FILE, {"GOOGLE_APPLICATION_CREDENTIALS": gcs.credentials}, GOOD),
-        (NO_FILE, {"HOME": home}, GOOD),
-        ({"remote.storage.credentials.file": write(testbed.path("stranger"), json.dumps(stranger))}, {}, "access is denied"),
-    ])
+    expect_findings(
+        testbed,
+        gcs,
+        [
+            ({}, {}, GOOD),
+            (NO_FILE, {"GOOGLE_SERVICE_ACCOUNT_KEY": account}, GOOD),
+            (NO_FILE, {"GOOGLE_APPLICATION_CREDENTIALS": gcs.credentials}, GOOD),
+            (NO_FILE, {"HOME": home}, GOOD),
+            (
+                {"remote.storage.credentials.file": write(testbed.path("stranger"), json.dumps(stranger))},
+                {},
+                "access is denied",
+            ),
+        ],
+    )
     assert {headers.get("x-goog-hash", "").partition("=")[0] for headers in gcs.uploads()} == {"crc32c"}
 
 
@@ -131,18 +154,30 @@ def test_azure_accepts_an_account_key_or_a_shared_access_signature(testbed, azur
     account = {"AZURE_STORAGE_ACCOUNT_NAME": emulators.ACCOUNT}
     key = {**account, "AZURE_STORAGE_ACCOUNT_KEY": emulators.ACCOUNT_KEY}
     signature = emulators.shared_access_signature()
-    emulator = {**key, "AZURE_STORAGE_USE_EMULATOR": "true", "AZURITE_BLOB_STORAGE_URL": azure.endpoint.rpartition("/")[0]}
+    emulator = {
+        **key,
+        "AZURE_STORAGE_USE_EMULATOR": "true",
+        "AZURITE_BLOB_STORAGE_URL": azure.endpoint.rpartition("/")[0],
+    }
     unreachable = {"remote.storage.endpoint": f"http://127.0.0.1:{free_ports()}/{emulators.ACCOUNT}"}
 
-    expect_findings(testbed, azure, [
-        (NO_FILE, key, GOOD),
-        # Azurite fails on a batch request with an account's signature, and that is how ouzel deletes.
-        (NO_FILE | {"remote.storage.read.only": "true"}, {**account, "AZURE_STORAGE_SAS_KEY": signature}, GOOD),
-        ({**NO_FILE, "remote.storage.endpoint": "none"}, emulator, GOOD),
-        (NO_FILE, {**account, "AZURE_STORAGE_ACCOUNT_KEY": base64.b64encode(b"wrong").decode()}, "access is denied"),
-        (NO_FILE, {**account, "AZURE_STORAGE_SAS_KEY": signature.replace("2100", "2101")}, "access is denied"),
-        (NO_FILE | unreachable, {**account, "AZURE_STORAGE_SAS_KEY": signature}, "Connection refused"),
-    ])
+    expect_findings(
+        testbed,
+        azure,
+        [
+            (NO_FILE, key, GOOD),
+            # Azurite fails on a batch request with an account's signature, and that is how ouzel deletes.
+            (NO_FILE | {"remote.storage.read.only": "true"}, {**account, "AZURE_STORAGE_SAS_KEY": signature}, GOOD),
+            ({**NO_FILE, "remote.storage.endpoint": "none"}, emulator, GOOD),
+            (
+                NO_FILE,
+                {**account, "AZURE_STORAGE_ACCOUNT_KEY": base64.b64encode(b"wrong").decode()},
+                "access is denied",
+            ),
+            (NO_FILE, {**account, "AZURE_STORAGE_SAS_KEY": signature.replace("2100", "2101")}, "access is denied"),
+            (NO_FILE | unreachable, {**account, "AZURE_STORAGE_SAS_KEY": signature}, "Connection refused"),
+        ],
+    )
 
 
 def test_an_archived_blob_is_damage_and_not_an_outage(testbed, azure):
@@ -200,32 +235,63 @@ def test_an_aws_profile_supplies_the_key_and_the_region(testbed, s3):
 
 def test_all_requests_go_through_the_proxy(testbed, s3):
     key, certificate = Path(testbed.path("key")), Path(testbed.path("certificate"))
-    openssl("req", "-x509", *NEW_KEY, "-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1",
-            "-addext", "basicConstraints=CA:FALSE", "-keyout", key, "-out", certificate)
-    proxy = testbed.enter_context(emulators.ForwardProxy(s3, write(testbed.path("both"), key.read_text() + certificate.read_text())))
+    openssl(
+        "req",
+        "-x509",
+        *NEW_KEY,
+        "-subj",
+        "/CN=s3",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-addext",
+        "basicConstraints=CA:FALSE",
+        "-keyout",
+        key,
+        "-out",
+        certificate,
+    )
+    proxy = testbed.enter_context(
+        emulators.ForwardProxy(s3, write(testbed.path("both"), key.read_text() + certificate.read_text()))
+    )
     # Nothing listens at this address, so any request that bypasses the proxy fails.
     nobody = f"127.0.0.1:{free_ports()}"
     plain, tls = ({"remote.storage.endpoint": f"{scheme}://{nobody}"} for scheme in ("http", "https"))
     setting, trust = {"remote.storage.proxy": proxy.endpoint}, {"SSL_CERT_FILE": certificate}
 
-    expect_findings(testbed, s3, [
-        (plain, {}, "Connection refused"),
-        (plain, {"HTTP_PROXY": proxy.endpoint}, GOOD),
-        (plain, {"HTTP_PROXY": proxy.endpoint, "NO_PROXY": "127.0.0.1"}, "Connection refused"),
-        (plain | setting, {"HTTP_PROXY": f"http://{nobody}"}, GOOD),
-        (tls, {"HTTPS_PROXY": proxy.endpoint, **trust}, GOOD),
-        (tls | setting, trust, GOOD),
-        (tls | setting, {}, "certificate"),
-    ])
+    expect_findings(
+        testbed,
+        s3,
+        [
+            (plain, {}, "Connection refused"),
+            (plain, {"HTTP_PROXY": proxy.endpoint}, GOOD),
+            (plain, {"HTTP_PROXY": proxy.endpoint, "NO_PROXY": "127.0.0.1"}, "Connection refused"),
+            (plain | setting, {"HTTP_PROXY": f"http://{nobody}"}, GOOD),
+            (tls, {"HTTPS_PROXY": proxy.endpoint, **trust}, GOOD),
+            (tls | setting, trust, GOOD),
+            (tls | setting, {}, "certificate"),
+        ],
+    )
 
     node, topic, cluster = back_up_and_destroy(testbed, s3.settings() | plain | setting)
-    restore(node, cluster, s3.url, "--endpoint", f"http://{nobody}", "--credentials-file", s3.credentials, "--proxy", proxy.endpoint)
+    restore(
+        node,
+        cluster,
+        s3.url,
+        "--endpoint",
+        f"http://{nobody}",
+        "--credentials-file",
+        s3.credentials,
+        "--proxy",
+        proxy.endpoint,
+    )
     topic.check()
 
 
 def test_every_s3_upload_has_a_checksum_and_every_write_names_the_kms_key(testbed, s3):
     front, key_id = testbed.enter_context(emulators.AmazonFront(s3)), "arn:aws:kms:us-east-1:111122223333:key/test"
-    node, topic, cluster = back_up_and_destroy(testbed, s3.settings(front.endpoint) | {"remote.storage.kms.key.id": key_id})
+    node, topic, cluster = back_up_and_destroy(
+        testbed, s3.settings(front.endpoint) | {"remote.storage.kms.key.id": key_id}
+    )
     restore(node, cluster, s3.url, *s3.flags())
     topic.check()
     node.kill()
@@ -233,12 +299,17 @@ def test_every_s3_upload_has_a_checksum_and_every_write_names_the_kms_key(testbe
     assert all("x-amz-checksum-sha256" in headers for headers in front.uploads())
     assert any("x-amz-copy-source" in request.headers for request in front.seen)
     for request in front.seen:
-        encryption = [request.headers.get(emulators.KMS_HEADER + suffix) for suffix in ("", "-aws-kms-key-id", "-bucket-key-enabled")]
+        encryption = [
+            request.headers.get(emulators.KMS_HEADER + suffix)
+            for suffix in ("", "-aws-kms-key-id", "-bucket-key-enabled")
+        ]
         # S3 rejects a read that has these headers.
         assert encryption == (["aws:kms", key_id, "true"] if request.method == "PUT" else [None] * 3), request
 
     front.seen.clear()
-    expect_findings(testbed, s3, [({"remote.storage.endpoint": front.endpoint}, {"AWS_CHECKSUM_ALGORITHM": "crc64nvme"}, GOOD)])
+    expect_findings(
+        testbed, s3, [({"remote.storage.endpoint": front.endpoint}, {"AWS_CHECKSUM_ALGORITHM": "crc64nvme"}, GOOD)]
+    )
     assert {"x-amz-checksum-crc64nvme" in headers for headers in front.uploads()} == {True}
 
 
@@ -254,7 +325,9 @@ def test_with_object_lock_a_backup_survives_an_attacker_who_overwrites_and_delet
     assert eventually(lambda: time.time() > before_attack + 1)
 
     # These requests have an administrator's rights, which include all of the node's.
-    versions = ElementTree.fromstring(locked.request("GET", f"?versions&prefix={buckets.PREFIX}{cluster}/")).findall("{*}Version")
+    versions = ElementTree.fromstring(locked.request("GET", f"?versions&prefix={buckets.PREFIX}{cluster}/")).findall(
+        "{*}Version"
+    )
     assert any("/backups/" in version.findtext("{*}Key") for version in versions)
     for version in versions:
         with pytest.raises(urllib.error.HTTPError, match="403"):
@@ -265,12 +338,26 @@ def test_with_object_lock_a_backup_survives_an_attacker_who_overwrites_and_delet
     execute(node.binary, "backup", "verify", "--from", locked.url, *locked.flags(), status=1)
 
     # This is the procedure in docs/reference/bucket.md.
-    access = {"TYPE": "s3", "PROVIDER": "SeaweedFS", "ACCESS_KEY_ID": buckets.KEY_ID, "SECRET_ACCESS_KEY": buckets.SECRET}
-    remotes = {f"RCLONE_CONFIG_{name}_{option}": value for name, store in (("OLD", locked), ("NEW", s3))
-               for option, value in {**access, "ENDPOINT": store.endpoint}.items()}
+    access = {
+        "TYPE": "s3",
+        "PROVIDER": "SeaweedFS",
+        "ACCESS_KEY_ID": buckets.KEY_ID,
+        "SECRET_ACCESS_KEY": buckets.SECRET,
+    }
+    remotes = {
+        f"RCLONE_CONFIG_{name}_{option}": value
+        for name, store in (("OLD", locked), ("NEW", s3))
+        for option, value in {**access, "ENDPOINT": store.endpoint}.items()
+    }
     moment, path = datetime.datetime.fromtimestamp(before_attack, datetime.UTC), f"{buckets.BUCKET}/{buckets.PREFIX}"
-    execute(Path(testbed.installed.conda(*RCLONE), "rclone"), "copy", f"old,version_at='{moment:%Y-%m-%dT%H:%M:%SZ}':{path}", f"new:{path}",
-            "--s3-no-check-bucket", env=os.environ | remotes)
+    execute(
+        Path(testbed.installed.conda(*RCLONE), "rclone"),
+        "copy",
+        f"old,version_at='{moment:%Y-%m-%dT%H:%M:%SZ}':{path}",
+        f"new:{path}",
+        "--s3-no-check-bucket",
+        env=os.environ | remotes,
+    )
 
     node.settings |= s3.settings()
     restore(node, cluster, s3.url, *s3.flags())

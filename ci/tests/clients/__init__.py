@@ -4,6 +4,7 @@ others read the records back. The outcomes of its other features are compared wi
 --long sends more records, and adds the transactions of franz-go and sarama. If all tests of that form pass against one
 ouzel, the run writes docs/reference/clients.md. `--long --broker kafka --record` writes expected.json.
 """
+
 import pytest
 
 pytest.register_assert_rewrite(*(f"{__name__}.{module}" for module in ("matrix", "native", "sizes")))

@@ -1,4 +1,5 @@
 """Runs the commands of transactions.py on a transactor, for the libraries that have one."""
+
 import os
 import re
 

@@ -1,4 +1,5 @@
 """The outcomes that the steps of each feature must have."""
+
 import functools
 import json
 import pathlib
@@ -26,7 +27,11 @@ def has(library, feature):
 
 def differences(library, feature):
     """Returns the intended differences by their numbers in docs/reference/clients.md."""
-    return {number: one for number, one in enumerate(DIFFERENCES, 1) if one["feature"] == feature and library in one["clients"]}
+    return {
+        number: one
+        for number, one in enumerate(DIFFERENCES, 1)
+        if one["feature"] == feature and library in one["clients"]
+    }
 
 
 def record(library, feature, found):
@@ -57,4 +62,8 @@ def written(expected):
             for step, outcome in outcomes.items():
                 line = json.dumps([feature, step, outcome], ensure_ascii=False, sort_keys=True)
                 having.setdefault(line.removesuffix("]"), []).append(client)
-    return "[\n" + ",\n".join(f"{line}, {json.dumps(sorted(clients))}]" for line, clients in sorted(having.items())) + "\n]\n"
+    return (
+        "[\n"
+        + ",\n".join(f"{line}, {json.dumps(sorted(clients))}]" for line, clients in sorted(having.items()))
+        + "\n]\n"
+    )

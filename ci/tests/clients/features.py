@@ -2,6 +2,7 @@
 compared with those that the same client has with Apache Kafka (expected.json): a value, an error code, or the client's
 own refusal.
 """
+
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -25,7 +26,8 @@ WHILE_MOVING = {
     ("reassign", "--cancel"): [
         "Successfully cancelled partition reassignment for: TOPIC-0",
         "None of the specified partition moves are active.Clearing broker-level throttles on BROKERS",
-        "Clearing topic-level throttles on topic TOPIC"],
+        "Clearing topic-level throttles on topic TOPIC",
+    ],
 }
 
 
@@ -79,8 +81,11 @@ class Steps:
             # The client's own message, without the parts that differ from run to run.
             text = error["text"].replace(self.prefix, "TOPIC").replace(self.client.bootstrap, "BROKER")
             # librdkafka reports the broker's refusal, or an error of its own if the refusal arrived before the message.
-            text = re.sub(r"% ERROR: Failed to produce message \(\d+ bytes\): Local: Unknown topic",
-                          "% Delivery failed for message: Broker: Invalid topic", text)
+            text = re.sub(
+                r"% ERROR: Failed to produce message \(\d+ bytes\): Local: Unknown topic",
+                "% Delivery failed for message: Broker: Invalid topic",
+                text,
+            )
             return "error: " + re.sub(r"0x[0-9a-f]+|\b\d{5,}\b", "N", text.partition("\n")[0])[:160]
         return show(response["ok"])
 
@@ -170,7 +175,14 @@ def configs(s):
     s.step("is set", "config_get", topic=t, name="max.message.bytes")
     s.step("set an unknown one", "config_set", done, topic=t, name="no.such.thing", value="1")
     s.step("set nonsense", "config_set", done, topic=t, name="max.message.bytes", value="many")
-    s.step("replace all (AlterConfigs)", "config_replace", done, topic=t, name="message.timestamp.type", value="LogAppendTime")
+    s.step(
+        "replace all (AlterConfigs)",
+        "config_replace",
+        done,
+        topic=t,
+        name="message.timestamp.type",
+        value="LogAppendTime",
+    )
     s.step("the earlier setting", "config_get", topic=t, name="max.message.bytes")
     s.step("the new setting", "config_get", topic=t, name="message.timestamp.type")
     s.step("set retention.ms", "config_set", done, topic=t, name="retention.ms", value="86400000")
@@ -195,7 +207,9 @@ def seek(s):
     t = s.topic()
     s.filled(t)
     for offset in (0, 1, 73, 199):
-        s.step(f"offset {offset}", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=offset)
+        s.step(
+            f"offset {offset}", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=offset
+        )
     s.step("offset beyond the end", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=5000)
 
 
@@ -207,7 +221,14 @@ def delete_records(s):
     if not s.can:
         return
     s.step("earliest", "offset", topic=t, partition=0, at="earliest")
-    s.step("deleted records are out of range", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=10)
+    s.step(
+        "deleted records are out of range",
+        "fetch",
+        lambda found: found and found["offset"],
+        topic=t,
+        partition=0,
+        offset=10,
+    )
     s.step("the first that is left", "fetch", lambda found: found and found["offset"], topic=t, partition=0, offset=100)
     s.step("beyond the end", "delete_records", topic=t, partition=0, before=5000)
     s.step("all", "delete_records", topic=t, partition=0, before=-1)
@@ -219,7 +240,17 @@ def delete_records(s):
 def idempotent(s):
     t = s.topic()
     s.made(t)
-    s.step("500 records", "produce", topic=t, count=500, seed=9, base=s.base, partitions=2, profile=s.client.profile, idempotent=True)
+    s.step(
+        "500 records",
+        "produce",
+        topic=t,
+        count=500,
+        seed=9,
+        base=s.base,
+        partitions=2,
+        profile=s.client.profile,
+        idempotent=True,
+    )
     if not s.can:
         return
     s.outcomes["as sent"] = as_sent(s, t, 500, 9)
@@ -240,8 +271,18 @@ def acks(s):
     t = s.topic()
     for level in ("1", "0"):
         s.made(f"{t}-{level}")
-        s.step(f"acks {level}", "produce", topic=f"{t}-{level}", count=300, seed=3, base=s.base, partitions=2,
-               profile=s.client.profile, acks=level, idempotent=False)
+        s.step(
+            f"acks {level}",
+            "produce",
+            topic=f"{t}-{level}",
+            count=300,
+            seed=3,
+            base=s.base,
+            partitions=2,
+            profile=s.client.profile,
+            acks=level,
+            idempotent=False,
+        )
         s.outcomes[f"acks {level}, as sent"] = as_sent(s, f"{t}-{level}", 300, 3)
 
 
@@ -297,7 +338,9 @@ def compaction(s):
 
 @feature
 def auto_create(s):
-    s.step("send to a topic that is not there", "send", lambda placed: placed["partition"] in (0, None), topic=s.topic())
+    s.step(
+        "send to a topic that is not there", "send", lambda placed: placed["partition"] in (0, None), topic=s.topic()
+    )
     if s.can:
         found = s.helper.call("describe", topic=s.topic()).get("ok", {})
         s.outcomes["partitions it has then"] = len(found.get("partitions", []))
@@ -310,9 +353,14 @@ def append_time(s):
     # kcat and the tools send no timestamps of their own. The helper's record then shows the same.
     sender = s.client if s.client.profile == "full" else s.helper
     sender.call("send", topic=t, partition=0, timestamp=s.base - 86_400_000)
-    s.step("type, and the broker's clock", "fetch",
-           lambda found: found and [found["time_type"], abs(found["timestamp"] - time.time() * 1000) < 120_000],
-           topic=t, partition=0, offset=0)
+    s.step(
+        "type, and the broker's clock",
+        "fetch",
+        lambda found: found and [found["time_type"], abs(found["timestamp"] - time.time() * 1000) < 120_000],
+        topic=t,
+        partition=0,
+        offset=0,
+    )
     s.step("found by that time", "offset", topic=t, partition=0, at=str(s.base - 1000))
 
 
@@ -363,8 +411,9 @@ def reassign(s):
     s.step("--execute", "reassign", action="execute", topic=t, replicas=away)
     s.step("--verify", "reassign", lambda lines: lines[:1], [COMPLETED], action="verify", topic=t, replicas=away)
     s.step("has moved", "placement", lambda found: found["replicas"] == away, True, topic=t)
-    s.step("--execute, throttled", "reassign", action="execute", topic=t, replicas=home,
-           options=["--throttle", THROTTLE])
+    s.step(
+        "--execute, throttled", "reassign", action="execute", topic=t, replicas=home, options=["--throttle", THROTTLE]
+    )
     s.step("--list, throttled", "reassignments", lambda printed: f"{t}-0" in printed)
     s.step("--verify, throttled", "reassign", action="verify", topic=t, replicas=home, options=["--preserve-throttles"])
     s.step("--cancel", "reassign", action="cancel", topic=t, replicas=home)

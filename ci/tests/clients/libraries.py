@@ -1,4 +1,5 @@
 """The client libraries under test, and their running host programs."""
+
 import functools
 import os
 import threading
@@ -50,7 +51,9 @@ class ClientPool:
             if library not in self.driven:
                 installed, one_node = self.testbed.installed, self.broker.bootstrap.rpartition(",")[2]
                 command = transactors.java(installed) if library == JAVA else transactors.go(installed, library)
-                self.driven[library] = driven.DrivenClient(library, command, self.testbed.mkdir(f"{library}-transactor"), one_node)
+                self.driven[library] = driven.DrivenClient(
+                    library, command, self.testbed.mkdir(f"{library}-transactor"), one_node
+                )
                 self.testbed.callback(self.driven[library].kill)
             return self.driven[library]
 
@@ -87,7 +90,10 @@ def wait_until_open(helper, topic, partitions):
     """Waits until the topic responds. Kafka announces a topic before it opens it, and refuses records in between. A
     producer that is not idempotent could then reorder them when it retries.
     """
+
     def is_open():
-        return all("ok" in helper.call("offset", topic=topic, partition=index, at="latest") for index in range(partitions))
+        return all(
+            "ok" in helper.call("offset", topic=topic, partition=index, at="latest") for index in range(partitions)
+        )
 
     assert until(True, is_open, every_s=0.05), f"topic {topic} does not respond"

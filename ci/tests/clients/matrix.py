@@ -1,6 +1,7 @@
 """Every client produces, and every other client reads. The records that they read are compared with those of the
 generator.
 """
+
 import os
 from concurrent.futures import ThreadPoolExecutor
 
@@ -16,8 +17,13 @@ def assert_others_read(clients, libraries, writer, codec):
     plain_count, compressed_count = (100_000, 2_000) if clients.testbed.options.long else (10_000, 500)
     producer = clients[writer]
     topic = clients.topic(f"{writer}-{codec}")
-    generator = {"seed": libraries.index(writer) + 1, "count": plain_count if codec == "none" else compressed_count,
-                 "base": clients.base, "partitions": PARTITIONS, "profile": producer.profile}
+    generator = {
+        "seed": libraries.index(writer) + 1,
+        "count": plain_count if codec == "none" else compressed_count,
+        "base": clients.base,
+        "partitions": PARTITIONS,
+        "profile": producer.profile,
+    }
 
     assert codec in ("none", *producer.codecs)
     create(producer, clients.helper, topic)
@@ -33,8 +39,11 @@ def assert_others_read(clients, libraries, writer, codec):
         # Such a producer leaves the timestamps to its library, so all readers must only agree on them.
         first = next((response["ok"]["partitions"] for response in responses if "ok" in response), [])
         wanted = [{**w, "times": f["times"]} for w, f in zip(wanted, first)] or wanted
-    faults = [difference(reader, topic, response, generator, clients.testbed.directory)
-              for reader, response in zip(readers, responses) if response.get("ok", {}).get("partitions") != wanted]
+    faults = [
+        difference(reader, topic, response, generator, clients.testbed.directory)
+        for reader, response in zip(readers, responses)
+        if response.get("ok", {}).get("partitions") != wanted
+    ]
     assert not faults, "\n".join(faults)
 
 
@@ -61,8 +70,10 @@ def difference(reader, topic, response, generator, logs):
             pair = [side[at] if at < len(side) else "nothing" for side in (expected, got)]
             if pair[0] != pair[1]:
                 shown = [text if len(text) < 200 else text[:200] + "…" for text in pair]
-                return (f"{head}, partition {partition}, offset {at}: expected `{shown[0]}`, got `{shown[1]}` (timestamp offset key value "
-                        f"headers, in hexadecimal); {len(expected)} expected, {len(got)} got; all of it: {sent}.*, {dump}.*")
+                return (
+                    f"{head}, partition {partition}, offset {at}: expected `{shown[0]}`, got `{shown[1]}` (timestamp offset key value "
+                    f"headers, in hexadecimal); {len(expected)} expected, {len(got)} got; all of it: {sent}.*, {dump}.*"
+                )
     return f"{head}: the first reading differed, the second did not, or only in timestamps: {response}"
 
 

@@ -1,6 +1,7 @@
 """The records of ouzel's own client and of librdkafka: each reads those of the other, and both choose the same
 partitions.
 """
+
 import json
 
 from harness.hosts import records
@@ -10,7 +11,10 @@ ODD, LINES, PARTITIONS = 48, 500, 4
 
 def assert_librdkafka_reads_ouzel(clients, codec):
     topic = clients.topic(f"ouzel-{codec}")
-    lines = "".join("%s\t%s\n" % tuple(part.decode() for part in records.record(3, index, 0, PARTITIONS, "text")[:2]) for index in range(LINES))
+    lines = "".join(
+        "%s\t%s\n" % tuple(part.decode() for part in records.record(3, index, 0, PARTITIONS, "text")[:2])
+        for index in range(LINES)
+    )
     clients.broker.run("topic", "create", topic, "--partitions", PARTITIONS)
     clients.broker.run("produce", topic, "--key-separator", "\t", "--compression", codec, lines=lines)
 
@@ -23,7 +27,9 @@ def assert_librdkafka_reads_ouzel(clients, codec):
 def assert_ouzel_reads_librdkafka(clients):
     topic = clients.topic("odd")
     clients.broker.run("topic", "create", topic, "--partitions", 1)
-    assert "ok" in clients.helper.call("produce", topic=topic, count=ODD, seed=1, base=clients.base, partitions=1, profile="odd")
+    assert "ok" in clients.helper.call(
+        "produce", topic=topic, count=ODD, seed=1, base=clients.base, partitions=1, profile="odd"
+    )
 
     printed = clients.broker.run("consume", topic, "--from", "earliest", "--count", ODD, "--format", "json")
     found = [json.loads(line) for line in printed.splitlines()]

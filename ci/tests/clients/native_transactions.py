@@ -1,4 +1,5 @@
 """The transactions of ouzel's own client: through the example `transactor`, `ouzel produce` and `ouzel consume`."""
+
 import json
 import os
 import signal
@@ -20,9 +21,13 @@ class Piped:
 
     def send(self, topic, values):
         broker = self.native.broker
-        self.program = self.native.started([self.native.binary, "produce", topic, *self.options, "--bootstrap", broker.native])
+        self.program = self.native.started(
+            [self.native.binary, "produce", topic, *self.options, "--bootstrap", broker.native]
+        )
         print(*values, sep="\n", file=self.program.process.stdin, flush=True)
-        arrived = lambda: values[-1] in broker.run("consume", topic, "--from", "earliest", "-e", "--isolation", "read_uncommitted")
+        arrived = lambda: (
+            values[-1] in broker.run("consume", topic, "--from", "earliest", "-e", "--isolation", "read_uncommitted")
+        )
         if not until(True, arrived, WITHIN_S, 0.05):
             raise Failed(f"the records do not arrive; the log: {self.program.log}")
 
@@ -66,7 +71,10 @@ class Native(DrivenClient):
 
     def values(self, topic, isolation, last):
         def read():
-            printed = self.broker.run("consume", topic, "--from", "earliest", "-e", "--isolation", isolation, "--format", "json")
+            printed = self.broker.run(
+                "consume", topic, "--from", "earliest", "-e", "--isolation", isolation, "--format", "json"
+            )
             return [[record["offset"], record["value"]] for record in map(json.loads, printed.splitlines())]
+
         until(True, lambda: last in (value for _, value in read()), WITHIN_S)
         return read()

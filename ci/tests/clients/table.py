@@ -1,4 +1,5 @@
 """The table of docs/reference/clients.md, with a row for each client and a column for each feature."""
+
 import os
 
 from harness import command, install, results
@@ -24,15 +25,25 @@ TRANSACTIONS = """## Transactions
 
 def feature_table(versions):
     headings = ["client", "version", "no codec", *CODECS[1:], "reads the others", *FEATURES]
-    rows = [[library, versions[library], *["yes"] * len(CODECS), "yes", *(cell(library, feature) for feature in FEATURES)]
-            for library in LIBRARIES]
+    rows = [
+        [library, versions[library], *["yes"] * len(CODECS), "yes", *(cell(library, feature) for feature in FEATURES)]
+        for library in LIBRARIES
+    ]
     return results.table([headings, *rows])
 
 
 def transaction_table(versions):
     headings = ["client", "version", "transactions", "its transactions are read", "reads the others' transactions"]
-    rows = [[library, versions[library], cell(library, "transactions"), "yes" if expected.has(library, "transactions") else "–",
-             "shows all records and markers" if library == SHOWS_ALL else "yes"] for library in LIBRARIES + TRANSACTIONS_ONLY]
+    rows = [
+        [
+            library,
+            versions[library],
+            cell(library, "transactions"),
+            "yes" if expected.has(library, "transactions") else "–",
+            "shows all records and markers" if library == SHOWS_ALL else "yes",
+        ]
+        for library in LIBRARIES + TRANSACTIONS_ONLY
+    ]
     return results.table([headings, *rows, [Native.name, "", "yes", "yes", "yes"]])
 
 
@@ -45,7 +56,10 @@ def cell(library, feature):
 
 def differences():
     """Returns the numbered list of differences from Kafka, with their reasons."""
-    return "\n".join(f"{number}. *{one['feature']}*, {one['step']}: {one['why']}" for number, one in enumerate(expected.DIFFERENCES, 1))
+    return "\n".join(
+        f"{number}. *{one['feature']}*, {one['step']}: {one['why']}"
+        for number, one in enumerate(expected.DIFFERENCES, 1)
+    )
 
 
 # This section of the document is written by hand.

@@ -1,4 +1,5 @@
 """Compares the outcomes of the steps in features.py with the recorded ones."""
+
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -42,6 +43,11 @@ def test_a_client_has_the_same_outcomes_as_with_kafka(clients, runs, options, re
         expected.record(library, feature, outcomes)
 
     wanted = expected.outcomes(library, feature, options)
-    assert wanted or not outcomes, "no outcome of Apache Kafka is recorded: ci/pytest ci/tests/clients --long --broker kafka --record"
-    assert outcomes == wanted, "\n".join(f"{step}: expected {wanted.get(step)!r}, got {outcomes.get(step)!r}"
-                                         for step in wanted | outcomes if wanted.get(step) != outcomes.get(step))
+    assert wanted or not outcomes, (
+        "no outcome of Apache Kafka is recorded: ci/pytest ci/tests/clients --long --broker kafka --record"
+    )
+    assert outcomes == wanted, "\n".join(
+        f"{step}: expected {wanted.get(step)!r}, got {outcomes.get(step)!r}"
+        for step in wanted | outcomes
+        if wanted.get(step) != outcomes.get(step)
+    )

@@ -1,4 +1,5 @@
 """An idempotent producer sends while the broker is killed with -9 and started again. --rounds sets the kills."""
+
 import functools
 import random
 import time
@@ -22,8 +23,16 @@ def test_each_record_is_stored_once_and_in_order_across_kills(broker, options, s
     client.create(TOPIC, PARTITIONS)
     logs = [ledger.Ledger(TOPIC, index) for index in range(PARTITIONS)]
     # Small requests, so that several are in flight when the broker is killed.
-    producer = confluent_kafka.Producer({**client.settings, "enable.idempotence": True, "linger.ms": 2, "batch.num.messages": 50,
-                                         "message.timeout.ms": 120_000, "queue.buffering.max.messages": 2000})
+    producer = confluent_kafka.Producer(
+        {
+            **client.settings,
+            "enable.idempotence": True,
+            "linger.ms": 2,
+            "batch.num.messages": 50,
+            "message.timeout.ms": 120_000,
+            "queue.buffering.max.messages": 2000,
+        }
+    )
 
     def delivered(log, offset, error, message):
         log.faults.append(f"record {offset}: {error}") if error else log.acknowledge(offset, message.offset())
@@ -35,7 +44,13 @@ def test_each_record_is_stored_once_and_in_order_across_kills(broker, options, s
         record = ledger.Record(b"%d" % index, index, index % 100, None, None)
         while True:
             try:
-                producer.produce(TOPIC, record.value, record.key, log.index, on_delivery=functools.partial(delivered, log, len(log.records)))
+                producer.produce(
+                    TOPIC,
+                    record.value,
+                    record.key,
+                    log.index,
+                    on_delivery=functools.partial(delivered, log, len(log.records)),
+                )
                 break
             except BufferError:
                 producer.poll(0.1)
@@ -48,14 +63,18 @@ def test_each_record_is_stored_once_and_in_order_across_kills(broker, options, s
             broker.kill()
             down_s = chance.random() * 0.5
             time.sleep(down_s)
-            print(f"killed after {acked} acknowledgements, down {down_s:.2f} s, ready again after {broker.start():.2f} s")
+            print(
+                f"killed after {acked} acknowledgements, down {down_s:.2f} s, ready again after {broker.start():.2f} s"
+            )
 
     assert producer.flush(150) == 0
     assert not moments, "the producer ended before the last kills"
 
     messages = client.messages(TOPIC)
     for log in logs:
-        found = [ledger.Read(message.offset(), message.key(), message.value(), None, None) for message in messages[log.index]]
+        found = [
+            ledger.Read(message.offset(), message.key(), message.value(), None, None) for message in messages[log.index]
+        ]
         assert not log.faults
         assert len(found) == len(log.records)
         assert not log.check_records(found)

@@ -1,4 +1,5 @@
 """Each client produces with every codec, and the others read the records back."""
+
 import pytest
 
 from harness.options import only_if

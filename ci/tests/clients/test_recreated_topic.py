@@ -1,4 +1,5 @@
 """librdkafka clients that keep running while their topic is deleted and created again."""
+
 import confluent_kafka
 import confluent_kafka.admin
 
@@ -36,7 +37,9 @@ def test_an_admin_client_finds_the_end_of_the_new_topic(broker):
 
 def test_a_consumer_skips_no_record_of_the_new_topic(broker):
     create(broker, "read", [b"old"] * 2)
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "g", "enable.auto.commit": False})
+    consumer = confluent_kafka.Consumer(
+        {"bootstrap.servers": broker.bootstrap, "group.id": "g", "enable.auto.commit": False}
+    )
     partitions = [confluent_kafka.TopicPartition("read", 0, 0)]
 
     def offsets(count):

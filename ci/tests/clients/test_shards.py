@@ -1,4 +1,5 @@
 """Producing and reading with many shards, each of which has a small part of the broker's memory."""
+
 import pytest
 
 from harness import fixtures
@@ -9,7 +10,10 @@ from .libraries import CODECS, ClientPool, is_single_ouzel
 
 pytestmark = only_if(lambda options: is_single_ouzel(options) and not options.shards)
 
-SHARDS = [pytest.param(count, id=f"{count}-shards", marks=pytest.mark.xdist_group(f"clients-{count}-shards")) for count in (16, 64)]
+SHARDS = [
+    pytest.param(count, id=f"{count}-shards", marks=pytest.mark.xdist_group(f"clients-{count}-shards"))
+    for count in (16, 64)
+]
 # kafkajs puts the batches of all partitions into one request, and confluent-kafka sends one request for each.
 LIBRARIES = ["confluent-kafka", "kafkajs"]
 

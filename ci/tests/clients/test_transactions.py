@@ -1,4 +1,5 @@
 """All clients read the transactions of all others. With ouzel, its own client is among them."""
+
 import pytest
 
 from harness.options import only_if
@@ -6,7 +7,17 @@ from harness.options import only_if
 from . import expected
 from .libraries import ALL_CLIENTS, LIBRARIES, TRANSACTIONS_ONLY, is_ouzel, only_long
 from .native_transactions import Native
-from .transactions import COMMITTED, LAST, MARKER_VALUE, NEEDS_ORDER, SHOWS_ALL, UNCOMMITTED, Producer, SharedPartition, visible
+from .transactions import (
+    COMMITTED,
+    LAST,
+    MARKER_VALUE,
+    NEEDS_ORDER,
+    SHOWS_ALL,
+    UNCOMMITTED,
+    Producer,
+    SharedPartition,
+    visible,
+)
 
 pytestmark = ALL_CLIENTS
 
@@ -16,10 +27,14 @@ DONE = {"ok": None}
 
 WRITERS = [library for library in LIBRARIES if expected.has(library, "transactions")]
 # The clients that write and read only with some options.
-OPTIONAL = [*(pytest.param(library, marks=only_long) for library in TRANSACTIONS_ONLY),
-            pytest.param(Native.name, id="native", marks=only_if(is_ouzel))]
+OPTIONAL = [
+    *(pytest.param(library, marks=only_long) for library in TRANSACTIONS_ONLY),
+    pytest.param(Native.name, id="native", marks=only_if(is_ouzel)),
+]
 READERS = [library for library in LIBRARIES if library != SHOWS_ALL]
-COMMITTED_READERS = [pytest.param(library, marks=only_if(is_ouzel) if library == NEEDS_ORDER else ()) for library in READERS]
+COMMITTED_READERS = [
+    pytest.param(library, marks=only_if(is_ouzel) if library == NEEDS_ORDER else ()) for library in READERS
+]
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +42,9 @@ def native(clients, options):
     """ouzel's own client, or None with another broker."""
     if not is_ouzel(options):
         return None
-    client = Native(clients.broker, clients.testbed.example("ouzel-bench", "transactor"), clients.testbed.mkdir("native"))
+    client = Native(
+        clients.broker, clients.testbed.example("ouzel-bench", "transactor"), clients.testbed.mkdir("native")
+    )
     clients.testbed.callback(client.kill)
     return client
 
@@ -56,7 +73,9 @@ def test_the_log_has_the_records_of_a_writer_once_and_in_order(partition, writer
 
 @pytest.mark.parametrize("reader", [*COMMITTED_READERS, *OPTIONAL], indirect=True)
 def test_read_committed_hides_the_aborted_records(partition, reader):
-    assert partition.read(reader, COMMITTED) == [row for row in partition.log if partition.endings.get(row[1]) != "abort"]
+    assert partition.read(reader, COMMITTED) == [
+        row for row in partition.log if partition.endings.get(row[1]) != "abort"
+    ]
 
 
 @pytest.mark.parametrize("reader", [*READERS, *OPTIONAL], indirect=True)
@@ -94,7 +113,10 @@ def test_the_native_client_commits_aborts_fences_and_sends_offsets(clients, nati
     assert visible(clients.helper, copies, LAST) == [*committed, LAST]
     last_offset = native.values(topic, COMMITTED, LAST)[-1][0]
     # The position may also be behind the last marker.
-    assert clients.helper.call("stable_offset", group=copies, input=topic).get("ok") in (last_offset + 1, last_offset + 2)
+    assert clients.helper.call("stable_offset", group=copies, input=topic).get("ok") in (
+        last_offset + 1,
+        last_offset + 2,
+    )
     copier.kill()
 
 

@@ -13,6 +13,7 @@ offset and the value of each record.
 
 The Java, Go and native clients have no such commands of their own. driven.py runs them on their transactors.
 """
+
 import re
 from concurrent.futures import ThreadPoolExecutor
 
@@ -69,11 +70,15 @@ def transaction_steps(s):
     s.note("commit of the fenced producer", old.call("commit"))
     for ending, offset in (("commit", 3), ("abort", 7)):
         s.note(f"{ending} with an offset", new.transact(ending, t, f"{ending}-{offset}", offset=offset, **consumed))
-        s.outcomes[f"the group's offset after the {ending}"] = s.outcome(s.helper.call("stable_offset", **consumed), int)
+        s.outcomes[f"the group's offset after the {ending}"] = s.outcome(
+            s.helper.call("stable_offset", **consumed), int
+        )
     s.note("commit after an abort", new.transact("commit", t, LAST))
     for level in LEVELS:
         s.step(level, "values", topic=t, isolation=level, last=LAST)
-    s.note("a timeout above the maximum", Producer(s.client, "slow").call("init", id=s.topic("-slow"), timeout_ms=900_001))
+    s.note(
+        "a timeout above the maximum", Producer(s.client, "slow").call("init", id=s.topic("-slow"), timeout_ms=900_001)
+    )
     old.call("close")
     new.call("close")
 
@@ -91,16 +96,40 @@ def tool_steps(s):
     producer.write(t, "open")
     producer.call("send", topic=other, values=["open"])
     s.step("list", "transactions_list", lambda states: states.get(t))
-    described = s.step("describe", "transactions_describe", id=t, show=lambda row: [
-        row["TransactionState"], row["TransactionTimeoutMs"], sorted(row["TopicPartitions"].replace(t, "TOPIC").split(","))])
-    s.step("describe-producers", "transactions_producers", topic=t, show=lambda rows: [
-        [row["ProducerId"] == (described or {}).get("ProducerId"), row["ProducerEpoch"], row["LastSequence"],
-         row["CurrentTransactionStartOffset"]] for row in rows])
+    described = s.step(
+        "describe",
+        "transactions_describe",
+        id=t,
+        show=lambda row: [
+            row["TransactionState"],
+            row["TransactionTimeoutMs"],
+            sorted(row["TopicPartitions"].replace(t, "TOPIC").split(",")),
+        ],
+    )
+    s.step(
+        "describe-producers",
+        "transactions_producers",
+        topic=t,
+        show=lambda rows: [
+            [
+                row["ProducerId"] == (described or {}).get("ProducerId"),
+                row["ProducerEpoch"],
+                row["LastSequence"],
+                row["CurrentTransactionStartOffset"],
+            ]
+            for row in rows
+        ],
+    )
     s.step("find-hanging", "transactions_hanging", topic=t)
     s.step("abort at an offset that begins no transaction", "transactions_abort", topic=t, offset=0)
     s.step("abort", "transactions_abort", topic=t, offset=2)
-    s.step("describe-producers after the abort", "transactions_producers", topic=t, until=["None"],
-           show=lambda rows: [row["CurrentTransactionStartOffset"] for row in rows])
+    s.step(
+        "describe-producers after the abort",
+        "transactions_producers",
+        topic=t,
+        until=["None"],
+        show=lambda rows: [row["CurrentTransactionStartOffset"] for row in rows],
+    )
     commit = s.outcome(producer.call("commit"), lambda _: "done")
     producer.call("close")
     # The next transaction of the id begins after the markers of this one.
@@ -153,8 +182,14 @@ class SharedPartition:
         """Runs two transactions of each producer. They overlap with those of all others, and half of them abort."""
         self.each(producers, lambda one: one.call("init", id=f"{self.topic}-{one.client.name}", codec=codec))
         for turn in range(2):
-            endings = {one: ("commit", "abort")[(number + turn + CODECS.index(codec)) % 2] for number, one in enumerate(producers)}
-            values = {one: [f"{one.client.name}/{codec}/{endings[one]}/{index}{PADDING}" for index in range(3)] for one in producers}
+            endings = {
+                one: ("commit", "abort")[(number + turn + CODECS.index(codec)) % 2]
+                for number, one in enumerate(producers)
+            }
+            values = {
+                one: [f"{one.client.name}/{codec}/{endings[one]}/{index}{PADDING}" for index in range(3)]
+                for one in producers
+            }
             self.endings.update({value: endings[one] for one in producers for value in values[one]})
             self.each(producers, lambda one: one.write(self.topic, *values[one]))
             self.each(producers, lambda one: one.call(endings[one]))

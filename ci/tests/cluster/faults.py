@@ -1,6 +1,7 @@
 """The faults of ci/tests/cluster. Each is a context: the node is away during the block, and can be started afterwards.
 A fault appends the behaviour of the node to `observed`, for the tests to judge.
 """
+
 import collections
 import contextlib
 import os
@@ -20,7 +21,9 @@ CUT_WITHIN_MS = 200
 HANDOVER_END = re.compile(rb"leadership transfer finished still_leading=(\d+) ")
 
 # The responses of a woken node for one partition, and the offset of a record that its successor took before.
-WokenResponses = collections.namedtuple("WokenResponses", "successor_offset produce_error offset fetch_error high_watermark")
+WokenResponses = collections.namedtuple(
+    "WokenResponses", "successor_offset produce_error offset fetch_error high_watermark"
+)
 
 
 @contextlib.contextmanager
@@ -88,7 +91,10 @@ def lose_power(nodes):
 def stop(cluster, node, chance, observed):
     """Freezes a node. Observes its responses to the requests that are in its sockets when it wakes."""
     with contextlib.ExitStack() as stack:
-        clients = {partition: [stack.enter_context(wire.Client(node.bootstrap)) for _ in range(2)] for partition in led_by(node)}
+        clients = {
+            partition: [stack.enter_context(wire.Client(node.bootstrap)) for _ in range(2)]
+            for partition in led_by(node)
+        }
         for client in sum(clients.values(), []):
             client.apis()
         node.process.send_signal(signal.SIGSTOP)

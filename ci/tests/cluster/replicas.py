@@ -1,4 +1,5 @@
 """Reads the replicas of one node. Only a leader handles a fetch, so the node must become the leader first."""
+
 import hashlib
 import time
 
@@ -46,7 +47,9 @@ def digest(client, topic, partition, end):
         if error in wire.NO_LEADER_HERE:
             return None
         if error or not records:
-            raise RuntimeError(f"a replica of {topic}/{partition} returns no records at offset {offset} of {end}: error {error}")
+            raise RuntimeError(
+                f"a replica of {topic}/{partition} returns no records at offset {offset} of {end}: error {error}"
+            )
         for base, next_offset, batch in wire.batches(records):
             offset = next_offset
             if base < end:

@@ -1,4 +1,5 @@
 """The rounds of faults in a cluster under load."""
+
 import collections
 import random
 import statistics
@@ -38,7 +39,11 @@ class Rounds:
         self.plan, self.seed, self.chance = plan, seed, random.Random(seed)
 
         shards = testbed.options.shards or 2
-        disks = [testbed.disk("--seed", seed + number) for number in range(1, NODES + 1) if set(plan) & set(faults.NEED_DISKS)]
+        disks = [
+            testbed.disk("--seed", seed + number)
+            for number in range(1, NODES + 1)
+            if set(plan) & set(faults.NEED_DISKS)
+        ]
         self.cluster = testbed.cluster(NODES, disks=disks, shards=shards, settings=vdisk.SETTINGS)
         self.partitions = NODES * shards
         self.streams = [self.stream(testbed, name) for name in clients]
@@ -104,8 +109,10 @@ class Rounds:
         ended = time.monotonic()
         for stream in self.streams:
             gaps[stream.name].append(stream.current().gap_s(began, ended))
-        return (f"node {node.id} led {leaders.count(node.id)} of {len(leaders)}; "
-                f"{', '.join(f'{name} {found[-1]:.2f}' for name, found in gaps.items())}, back in sync {whole_s:.2f}, all {ended - began:.1f} s")
+        return (
+            f"node {node.id} led {leaders.count(node.id)} of {len(leaders)}; "
+            f"{', '.join(f'{name} {found[-1]:.2f}' for name, found in gaps.items())}, back in sync {whole_s:.2f}, all {ended - began:.1f} s"
+        )
 
     def leaders(self, topic):
         """Returns the leader of each partition. Waits for elections, which a busy machine causes without a fault."""
@@ -119,8 +126,10 @@ class Rounds:
         return found
 
     def print_gaps(self):
-        rows = [[name, *(f"{statistics.median(gaps[name]):.2f} / {max(gaps[name]):.2f}" for gaps in self.gaps.values())]
-                for name in [NEW_LEADERS, *(stream.name for stream in self.streams)]]
+        rows = [
+            [name, *(f"{statistics.median(gaps[name]):.2f} / {max(gaps[name]):.2f}" for gaps in self.gaps.values())]
+            for name in [NEW_LEADERS, *(stream.name for stream in self.streams)]
+        ]
         print(table([["gaps in s, p50 / max", *self.gaps], *rows]))
 
     def end_streams(self):

@@ -1,4 +1,5 @@
 """Commands find the right admin port from a bootstrap address alone."""
+
 import subprocess
 
 from harness import brokers
@@ -11,7 +12,12 @@ def test_a_peer_does_not_answer_the_health_check_of_another_node(testbed):
     remote.restart()
 
     def health(node):
-        return subprocess.run([node.binary, "health", "--local", "-b", node.bootstrap], capture_output=True, text=True, timeout=brokers.COMMAND_WITHIN_S)
+        return subprocess.run(
+            [node.binary, "health", "--local", "-b", node.bootstrap],
+            capture_output=True,
+            text=True,
+            timeout=brokers.COMMAND_WITHIN_S,
+        )
 
     assert health(local).returncode == 0
     assert f"{local.admin} belongs to a different node" in health(remote).stderr

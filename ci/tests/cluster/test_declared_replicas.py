@@ -1,4 +1,5 @@
 """The replicas and reassignments that clients have declared, as opposed to those that the cluster adds (rule V11)."""
+
 import json
 import os
 import re
@@ -14,16 +15,23 @@ def test_a_kafka_client_can_only_cancel_a_reassignment_that_a_client_has_declare
     cluster = testbed.cluster()
     first = cluster.nodes[0]
     with wire.Client(first.bootstrap) as client:
+
         def cancel(topic):
             rows = [{"Name": topic, "Partitions": [{"PartitionIndex": 0, "Replicas": None}]}]
-            return schemas.errors(client.request("AlterPartitionReassignments", 0, Topics=rows, TimeoutMs=wire.WITHIN_MS))
+            return schemas.errors(
+                client.request("AlterPartitionReassignments", 0, Topics=rows, TimeoutMs=wire.WITHIN_MS)
+            )
 
         def moving():
             return {move["topic"] for move in first.api("cluster/moves")["moves"]}
 
         # At one byte per second, neither move can finish.
         throttle = {"Name": "follower.replication.throttled.rate", "ConfigOperation": 0, "Value": "1"}
-        client.change("IncrementalAlterConfigs", 0, Resources=[{"ResourceType": BROKER, "ResourceName": "", "Configs": [throttle]}])
+        client.change(
+            "IncrementalAlterConfigs",
+            0,
+            Resources=[{"ResourceType": BROKER, "ResourceName": "", "Configs": [throttle]}],
+        )
         for topic in "grown", "named":
             first.run("topic", "create", topic, "--partitions", 1, "--replication-factor", 1)
             first.run("produce", topic, lines=f"{os.urandom(50_000).hex()}\n" * 80)

@@ -1,5 +1,6 @@
 """The durability level `replicated` under librdkafka, on disks whose fsyncs are slow enough that every fault finds
 acknowledged records that are only in memory."""
+
 import contextlib
 import threading
 import time
@@ -67,7 +68,9 @@ class Load:
             if not self.producer.flush(0.01):
                 self.producer.produce(TOPIC, b"%d" % sent_count, partition=0, on_delivery=self.delivered)
                 sent_count += 1
-            self.read |= {message.offset(): message.value() for message in self.consumer.consume(100, 0) if not message.error()}
+            self.read |= {
+                message.offset(): message.value() for message in self.consumer.consume(100, 0) if not message.error()
+            }
 
     def delivered(self, error, message):
         if not error:
@@ -93,9 +96,11 @@ def test_a_client_can_seek_to_just_after_its_own_record(cluster):
 
 def test_large_batches_are_acknowledged_early_too(cluster):
     with wire.Client(leader_of(cluster).bootstrap) as client:
+
         def is_early():
             [(_, error, _)] = client.produce_to_each(TOPIC, [0], wire.batch(bytes(300_000)))
             return error == 0 and early_ack_count(cluster) > 0
+
         assert eventually(is_early)
 
 

@@ -1,4 +1,5 @@
 """The checks of one run of rounds. Apart from the bars, they hold at any load."""
+
 import statistics
 import subprocess
 
@@ -24,7 +25,11 @@ def needs(fault):
 @pytest.fixture(scope="module")
 def rounds(request, module_testbed, options):
     """The finished rounds, with the clients that the selected tests name, or else with librdkafka."""
-    named = {item.callspec.params["library"] for item in request.session.items if item.path == request.path and "library" in item.fixturenames}
+    named = {
+        item.callspec.params["library"]
+        for item in request.session.items
+        if item.path == request.path and "library" in item.fixturenames
+    }
     plan = [fault for fault in plan_of(options) if fault not in faults.NEED_DISKS or not vdisk.missing()]
 
     played = Rounds(module_testbed, sorted(named or [LIBRDKAFKA], key=CLIENTS.index), plan)
@@ -48,7 +53,9 @@ def test_the_clients_go_on_in_each_round(rounds, options, fault):
         assert len(rounds.gaps[fault][stream.name]) == plan_of(options).count(fault)
 
 
-@pytest.mark.parametrize("library", [name if name in FAST else pytest.param(name, marks=pytest.mark.slow) for name in CLIENTS])
+@pytest.mark.parametrize(
+    "library", [name if name in FAST else pytest.param(name, marks=pytest.mark.slow) for name in CLIENTS]
+)
 def test_every_record_is_stored_and_read_once_in_order(rounds, library):
     assert {rule: some(texts) for rule, texts in rounds.violations[library].items() if texts} == {}, rounds
 
@@ -57,8 +64,12 @@ def test_every_record_is_stored_and_read_once_in_order(rounds, library):
 def test_a_woken_node_never_responds_from_its_stale_log(rounds):
     """A slow node may be elected again before it handles a request. It then has the records of its successor."""
     for seen in rounds.observed["stop"]:
-        assert seen.produce_error in wire.NO_LEADER_HERE or (seen.produce_error == 0 and seen.offset > seen.successor_offset), rounds
-        assert seen.fetch_error in wire.NO_LEADER_HERE or (seen.fetch_error == 0 and seen.high_watermark > seen.successor_offset), rounds
+        assert seen.produce_error in wire.NO_LEADER_HERE or (
+            seen.produce_error == 0 and seen.offset > seen.successor_offset
+        ), rounds
+        assert seen.fetch_error in wire.NO_LEADER_HERE or (
+            seen.fetch_error == 0 and seen.high_watermark > seen.successor_offset
+        ), rounds
 
 
 @needs("term")
@@ -75,7 +86,9 @@ def test_the_replicas_of_a_partition_have_the_same_bytes(rounds, cluster):
 def test_the_nodes_stop_cleanly_and_their_files_are_undamaged(cluster):
     assert cluster.stop()
     for node in cluster.nodes:
-        done = subprocess.run([node.binary, "inspect", node.data, "--verify"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        done = subprocess.run(
+            [node.binary, "inspect", node.data, "--verify"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        )
         assert done.returncode == 0, f"node {node.id}: {done.stdout[-3000:]}"
 
 

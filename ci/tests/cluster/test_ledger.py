@@ -1,4 +1,5 @@
 """The rules of a stream's ledger, tried on planted faults."""
+
 import pytest
 
 from harness.stream_ledger import Event, violations

@@ -1,4 +1,5 @@
 """What stalled disks and a crash do to records that were acknowledged before their fsync, and who is told about it."""
+
 import contextlib
 import fcntl
 import os
@@ -93,7 +94,9 @@ def reports(cluster):
 def producing(cluster):
     """Runs `ouzel produce`, which prints a line for each acknowledgement."""
     command = [cluster.binary, "produce", TOPIC, "--verbose", "--bootstrap", cluster.native]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, bufsize=1) as process:
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, bufsize=1
+    ) as process:
         try:
             yield process
         finally:
@@ -162,8 +165,11 @@ def test_a_gap_is_only_reported_as_a_loss_if_a_crash_of_the_majority_explains_it
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("has_earlier_line", "has_later_line"), [(True, True), (False, True), (True, False)],
-                         ids=["a gap", "an unknown producer", "the last line"])
+@pytest.mark.parametrize(
+    ("has_earlier_line", "has_later_line"),
+    [(True, True), (False, True), (True, False)],
+    ids=["a gap", "an unknown producer", "the last line"],
+)
 def test_ouzel_produce_fails_if_an_acknowledged_line_is_lost(testbed, has_earlier_line, has_later_line):
     cluster = start_cluster(testbed, [TOPIC])
     with producing(cluster) as process:
@@ -199,7 +205,9 @@ def test_a_single_node_reports_the_written_records_that_a_power_cut_has_lost(tes
     node.run("topic", "create", TOPIC, "--partitions", 1)
     with producing(cluster) as process:
         produce_line(process)
-        node.run("topic", "alter", TOPIC, "--config", "ouzel.durability=written", "--config", "ouzel.flush.interval.ms=10000")
+        node.run(
+            "topic", "alter", TOPIC, "--config", "ouzel.durability=written", "--config", "ouzel.flush.interval.ms=10000"
+        )
         time.sleep(2)
         produce_line(process)
         node.disk.send("cut lose-all")

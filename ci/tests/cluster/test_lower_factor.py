@@ -1,4 +1,5 @@
 """The replication factor is lowered while the replica that stays has lost a file."""
+
 import glob
 import os
 

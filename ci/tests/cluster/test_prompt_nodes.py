@@ -1,4 +1,5 @@
 """The checks of `stop` and `term` that hold only if the nodes get the CPU in time."""
+
 import pytest
 
 from harness import wire

@@ -1,4 +1,5 @@
 """A change over HTTP that a node forwards to a frozen leader of the metadata. It must be sent before the election."""
+
 import json
 import signal
 import urllib.error

@@ -1,4 +1,5 @@
 """The producers of compacted topics, and their reader."""
+
 import functools
 import time
 
@@ -15,7 +16,12 @@ TOMBSTONE_MS = 1000
 # Reads of a partition before a fault that may come from a slow reader counts.
 READS_MAX = 10
 # Partitions and codec of each topic, and its settings.
-COMPACTED = {"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": str(TOMBSTONE_MS)}
+COMPACTED = {
+    "cleanup.policy": "compact",
+    "segment.bytes": "1048576",
+    "min.cleanable.dirty.ratio": "0.01",
+    "delete.retention.ms": str(TOMBSTONE_MS),
+}
 TOPICS = {
     "plain": (2, "none", COMPACTED),
     "gzip": (1, "gzip", COMPACTED),
@@ -38,11 +44,22 @@ class Topic:
         self.producer, self.resting = self.connect(), self.connect()
 
     def connect(self):
-        return confluent_kafka.Producer({
-            "bootstrap.servers": self.bootstrap, "enable.idempotence": True, "compression.type": self.codec, "linger.ms": 2,
-            "queue.buffering.max.messages": 300, "batch.num.messages": self.rng.choice((10, 100, 1000)),
-            "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 100, "retry.backoff.ms": 10, "log_level": 0, "error_cb": self.failed,
-            **logins.librdkafka()})
+        return confluent_kafka.Producer(
+            {
+                "bootstrap.servers": self.bootstrap,
+                "enable.idempotence": True,
+                "compression.type": self.codec,
+                "linger.ms": 2,
+                "queue.buffering.max.messages": 300,
+                "batch.num.messages": self.rng.choice((10, 100, 1000)),
+                "reconnect.backoff.ms": 10,
+                "reconnect.backoff.max.ms": 100,
+                "retry.backoff.ms": 10,
+                "log_level": 0,
+                "error_cb": self.failed,
+                **logins.librdkafka(),
+            }
+        )
 
     def send(self):
         """Sends some records to one partition. Returns how many there was room for."""
@@ -51,8 +68,15 @@ class Topic:
         for sent in range(count):
             offset, record = len(log.records), self.draw(log)
             try:
-                self.producer.produce(self.name, record.value, record.key, log.index, timestamp=record.timestamp,
-                                      headers=record.headers, on_delivery=functools.partial(self.delivered, log, offset))
+                self.producer.produce(
+                    self.name,
+                    record.value,
+                    record.key,
+                    log.index,
+                    timestamp=record.timestamp,
+                    headers=record.headers,
+                    on_delivery=functools.partial(self.delivered, log, offset),
+                )
             except BufferError:
                 return sent
             log.records.append(record)
@@ -121,7 +145,10 @@ class Topic:
 def create(bootstrap):
     """Creates the topics."""
     admin = confluent_kafka.admin.AdminClient({"bootstrap.servers": bootstrap, **logins.librdkafka()})
-    topics = [confluent_kafka.admin.NewTopic(name, partitions, 1, config=settings) for name, (partitions, _, settings) in TOPICS.items()]
+    topics = [
+        confluent_kafka.admin.NewTopic(name, partitions, 1, config=settings)
+        for name, (partitions, _, settings) in TOPICS.items()
+    ]
     for created in admin.create_topics(topics).values():
         created.result(WITHIN_S)
 
@@ -130,13 +157,25 @@ class Reader:
     """A consumer that reads whole partitions."""
 
     def __init__(self, bootstrap):
-        self.consumer = confluent_kafka.Consumer({
-            "bootstrap.servers": bootstrap, "group.id": "crash", "enable.auto.commit": False, "auto.offset.reset": "earliest",
-            "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10, "log_level": 0, **logins.librdkafka()})
+        self.consumer = confluent_kafka.Consumer(
+            {
+                "bootstrap.servers": bootstrap,
+                "group.id": "crash",
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "enable.partition.eof": True,
+                "check.crcs": True,
+                "fetch.wait.max.ms": 10,
+                "log_level": 0,
+                **logins.librdkafka(),
+            }
+        )
 
     def range(self, log):
         """Returns the first offset of a partition and the one behind its last."""
-        return self.consumer.get_watermark_offsets(confluent_kafka.TopicPartition(log.topic, log.index), WITHIN_S, cached=False)
+        return self.consumer.get_watermark_offsets(
+            confluent_kafka.TopicPartition(log.topic, log.index), WITHIN_S, cached=False
+        )
 
     def read(self, log):
         """Returns all records of a partition."""
@@ -147,7 +186,11 @@ class Reader:
             if message is None:
                 raise TimeoutError(f"{log.name}: nothing comes after {len(found)} records, and not the end either")
             if message.error() is None:
-                found.append(ledger.Read(message.offset(), message.key(), message.value(), message.timestamp()[1], message.headers()))
+                found.append(
+                    ledger.Read(
+                        message.offset(), message.key(), message.value(), message.timestamp()[1], message.headers()
+                    )
+                )
             elif message.error().code() == confluent_kafka.KafkaError._PARTITION_EOF:
                 return found
             else:

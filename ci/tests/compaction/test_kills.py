@@ -1,4 +1,5 @@
 """Kills a broker while it compacts, restarts it with other shard counts, and reads everything back."""
+
 import os
 import random
 import re
@@ -24,7 +25,9 @@ def run(testbed, options, seed):
     if options.secure:
         logins.secure(testbed.binary, testbed.directory)
 
-    made = Run(testbed.binary, testbed.mkdir("broker"), [options.shards] if options.shards else [4, 1, 3], random.Random(seed))
+    made = Run(
+        testbed.binary, testbed.mkdir("broker"), [options.shards] if options.shards else [4, 1, 3], random.Random(seed)
+    )
     testbed.callback(made.end)
     made.begin()
     return made
@@ -38,13 +41,19 @@ def test_a_kill_during_a_compaction_keeps_the_latest_state_of_every_key(run, opt
     for number in range(1, rounds + 1):
         print(f"round {number}: {run.round()}")
 
-    inspection = subprocess.run([run.broker.binary, "inspect", "--verify", run.broker.data], capture_output=True, text=True,
-                                timeout=brokers.COMMAND_WITHIN_S)
+    inspection = subprocess.run(
+        [run.broker.binary, "inspect", "--verify", run.broker.data],
+        capture_output=True,
+        text=True,
+        timeout=brokers.COMMAND_WITHIN_S,
+    )
     assert inspection.returncode == 0, (inspection.stdout + inspection.stderr)[-2000:]
 
     forgotten = sum(log.forgotten for log in run.ledgers)
-    print(f"{run.compactions} compactions removed {run.removed} records, and {forgotten} deleted keys with their tombstones; "
-          f"{run.hits} of {rounds} kills hit a compaction")
+    print(
+        f"{run.compactions} compactions removed {run.removed} records, and {forgotten} deleted keys with their tombstones; "
+        f"{run.hits} of {rounds} kills hit a compaction"
+    )
     assert run.compactions >= rounds and run.removed > 0, "the broker compacted too little for a test"
     if rounds >= 10:
         assert forgotten > 0, "the broker removed no tombstone"
@@ -56,7 +65,9 @@ class Run:
 
     def __init__(self, binary, directory, shards, rng):
         self.shards, self.rng = shards, rng
-        self.broker = brokers.Ouzel(binary, directory, shards=max(shards), settings={"log.retention.check.interval.ms": 50})
+        self.broker = brokers.Ouzel(
+            binary, directory, shards=max(shards), settings={"log.retention.check.interval.ms": 50}
+        )
         self.starts = self.log_bytes = self.compactions = self.removed = self.hits = 0
         self.topics = []
 

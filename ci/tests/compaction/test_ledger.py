@@ -1,4 +1,5 @@
 """The ledger finds each fault that it is there for, and none in a sound log."""
+
 import pytest
 
 from harness import ledger
@@ -6,7 +7,18 @@ from harness import ledger
 pytestmark = pytest.mark.slow
 
 # Keys and lengths of values, by offset. None is a tombstone.
-SENT = [(b"a", 9), (b"b", 5), (b"a", 7), (b"c", 3), (b"c", None), (b"b", 0), (b"a", 8), (b"d", 4), (b"d", None), (b"e", 2)]
+SENT = [
+    (b"a", 9),
+    (b"b", 5),
+    (b"a", 7),
+    (b"c", 3),
+    (b"c", None),
+    (b"b", 0),
+    (b"a", 8),
+    (b"d", 4),
+    (b"d", None),
+    (b"e", 2),
+]
 
 
 def altered(**fields):
@@ -50,7 +62,9 @@ def test_the_ledger_names_a_fault(offsets, changes, words):
 
 def fault_in(offsets, changes):
     sent = ledger.Ledger("topic", 0)
-    sent.records = [ledger.Record(key, 100 * index, count, 1000 + index, [("n", b"1")]) for index, (key, count) in enumerate(SENT)]
+    sent.records = [
+        ledger.Record(key, 100 * index, count, 1000 + index, [("n", b"1")]) for index, (key, count) in enumerate(SENT)
+    ]
 
     reads = [ledger.Read(offset, *read_of(sent.records[offset])) for offset in offsets]
     reads = [changes.get(read.offset, lambda same: same)(read) for read in reads]

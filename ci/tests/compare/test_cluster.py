@@ -1,4 +1,5 @@
 """The ledger, the signs of starvation, and a whole quick run."""
+
 import json
 import os
 from pathlib import Path
@@ -14,16 +15,21 @@ from harness.program import Program, execute
 pytestmark = pytest.mark.full
 
 
-@pytest.mark.parametrize(("sent", "stored", "arrivals", "faults"), [
-    (3, 3, "012", "{}"),
-    (3, 2, "01", "{lost=1}"),
-    (3, 3, "011", "{lost=1, repeated=1}"),
-    (3, 3, "021", "{reordered=1}"),
-    (3, 4, "012", "{unread=1}"),
-    (4, 3, "012", "{refused=1}"),
-])
+@pytest.mark.parametrize(
+    ("sent", "stored", "arrivals", "faults"),
+    [
+        (3, 3, "012", "{}"),
+        (3, 2, "01", "{lost=1}"),
+        (3, 3, "011", "{lost=1, repeated=1}"),
+        (3, 3, "021", "{reordered=1}"),
+        (3, 4, "012", "{unread=1}"),
+        (4, 3, "012", "{refused=1}"),
+    ],
+)
 def test_the_ledger_names_each_fault(testbed, sent, stored, arrivals, faults):
-    class_path = testbed.installed.compiled("ledger-script", str(Path(__file__).with_name("LedgerScript.java")), parts=[f"{sides.SOURCES}/Ledger.java"])
+    class_path = testbed.installed.compiled(
+        "ledger-script", str(Path(__file__).with_name("LedgerScript.java")), parts=[f"{sides.SOURCES}/Ledger.java"]
+    )
     assert execute("java", "-cp", class_path, "LedgerScript", sent, stored, arrivals, stderr=None) == faults
 
 
@@ -47,13 +53,16 @@ def test_busy_cores_lower_the_rate(testbed):
     assert "ouzel had too little CPU" in sentence
 
 
-@pytest.mark.parametrize(("change", "count", "evidence"), [
-    ({"idle": 0.1}, 1, "None"),
-    ({"idle": 0.1}, 2, "saturated in 2 of 60"),
-    ({"idle": 0.4}, 60, "idle for only 20%"),
-    ({"stolen": 0.2}, 60, "hypervisor"),
-    ({"waiting": 3}, 60, "threads waited"),
-])
+@pytest.mark.parametrize(
+    ("change", "count", "evidence"),
+    [
+        ({"idle": 0.1}, 1, "None"),
+        ({"idle": 0.1}, 2, "saturated in 2 of 60"),
+        ({"idle": 0.4}, 60, "idle for only 20%"),
+        ({"stolen": 0.2}, 60, "hypervisor"),
+        ({"waiting": 3}, 60, "threads waited"),
+    ],
+)
 def test_each_sign_of_starvation_is_named(change, count, evidence):
     calm = {"all": 2, "idle": 1, "stolen": 0, "waiting": 0.5}
     assert evidence in str(cpu.starvation([{"cores": calm | change}] * count + [{"cores": calm}] * (60 - count)))

@@ -1,4 +1,5 @@
 """A browser without a window, controlled with selenium."""
+
 import base64
 import json
 import os
@@ -23,8 +24,16 @@ class Browser:
     def __init__(self, driver, log):
         options = webdriver.ChromeOptions()
         # Chromium has no sandbox as root, and the /dev/shm of a container may be too small.
-        for argument in ("--headless=new", "--disable-dev-shm-usage", "--disable-gpu", "--hide-scrollbars", "--force-device-scale-factor=1",
-                         "--no-proxy-server", "--host-resolver-rules=MAP *.example 127.0.0.1", *(["--no-sandbox"] if os.geteuid() == 0 else [])):
+        for argument in (
+            "--headless=new",
+            "--disable-dev-shm-usage",
+            "--disable-gpu",
+            "--hide-scrollbars",
+            "--force-device-scale-factor=1",
+            "--no-proxy-server",
+            "--host-resolver-rules=MAP *.example 127.0.0.1",
+            *(["--no-sandbox"] if os.geteuid() == 0 else []),
+        ):
             options.add_argument(argument)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
         self.driver = webdriver.Chrome(options, webdriver.ChromeService(driver, log_output=log))
@@ -34,7 +43,10 @@ class Browser:
         self.opened = set()
 
     def size(self, width, height):
-        self.cdp("Emulation.setDeviceMetricsOverride", {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 700})
+        self.cdp(
+            "Emulation.setDeviceMetricsOverride",
+            {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 700},
+        )
 
     def scheme(self, name):
         self.cdp("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": name}]})
@@ -64,9 +76,13 @@ class Browser:
 
     def act(self, label):
         """Clicks the button with this label. A refresh may replace it, so one script finds it and clicks it."""
-        self.until(f"“{label}” is offered", """const button = [...(document.querySelector("dialog") ?? document).querySelectorAll("button")]
+        self.until(
+            f"“{label}” is offered",
+            """const button = [...(document.querySelector("dialog") ?? document).querySelectorAll("button")]
             .find((node) => (node.ariaLabel ?? node.textContent) === arguments[0] && !node.disabled && node.checkVisibility());
-            button?.click(); return Boolean(button)""", label)
+            button?.click(); return Boolean(button)""",
+            label,
+        )
 
     def type(self, selector, text):
         element = self.find(selector)
@@ -94,7 +110,10 @@ class Browser:
         """Saves a screenshot of the page, also below the screen."""
         width, height = self.run("return [innerWidth, Math.max(innerHeight, document.documentElement.scrollHeight)]")
         clip = {"x": 0, "y": 0, "width": width, "height": min(height, SCREENSHOT_HEIGHT_MAX), "scale": 1}
-        data = self.cdp("Page.captureScreenshot", {"format": "png", "optimizeForSpeed": True, "captureBeyondViewport": True, "clip": clip})["data"]
+        data = self.cdp(
+            "Page.captureScreenshot",
+            {"format": "png", "optimizeForSpeed": True, "captureBeyondViewport": True, "clip": clip},
+        )["data"]
         with open(f"{SCREENSHOTS}/{name}.png", "wb") as file:
             file.write(base64.b64decode(data))
 

@@ -1,4 +1,5 @@
 """The browser and the broker that the tests of a module share."""
+
 import os
 import shutil
 import site
@@ -31,12 +32,14 @@ def screenshots():
 @pytest.fixture(scope="package")
 def registry(packages):
     from .registry import Registry
+
     return Registry()
 
 
 @pytest.fixture(scope="module")
 def browser(packages, module_testbed):
     from .browser import Browser
+
     started = Browser(install.need("chromedriver"), os.path.join(module_testbed.directory, "chromedriver.log"))
     module_testbed.callback(started.driver.quit)
     started.size(*LARGE_SCREEN)

@@ -1,4 +1,5 @@
 """The console of a broker, as the browser shows it."""
+
 import os
 
 from harness import command
@@ -23,15 +24,22 @@ class Console:
             self.browser.see(text)
 
     def texts(self, selector):
-        return self.browser.run("return [...document.querySelectorAll(arguments[0])].map((node) => node.textContent)", selector)
+        return self.browser.run(
+            "return [...document.querySelectorAll(arguments[0])].map((node) => node.textContent)", selector
+        )
 
     def cells(self, table, column, values):
         """Waits until a column of a table has exactly these values."""
-        self.browser.wait(f"{column} of {table} has {values}", lambda: self.texts(f"[aria-label='{table}'] [data-name='{column}']") == values)
+        self.browser.wait(
+            f"{column} of {table} has {values}",
+            lambda: self.texts(f"[aria-label='{table}'] [data-name='{column}']") == values,
+        )
 
     def facts(self, expected):
         """Waits until the page's summary includes these names and values."""
-        self.browser.wait(f"the summary has {expected}", lambda: set(expected.items()) <= set(zip(self.texts("dt"), self.texts("dd"))))
+        self.browser.wait(
+            f"the summary has {expected}", lambda: set(expected.items()) <= set(zip(self.texts("dt"), self.texts("dd")))
+        )
 
     def listed(self, values):
         """Waits until the list of records has exactly these values."""
@@ -40,4 +48,6 @@ class Console:
         assert shown == list(values), f"the list has {values}, and not {shown}"
 
     def total_lag(self, lag):
-        self.browser.until(f"the lag is {lag}", "return document.querySelector('.total-lag')?.textContent === arguments[0]", lag)
+        self.browser.until(
+            f"the lag is {lag}", "return document.querySelector('.total-lag')?.textContent === arguments[0]", lag
+        )

@@ -1,4 +1,5 @@
 """A stand-in for a schema registry, and payloads for it: from Confluent's serializers, and hostile ones."""
+
 import decimal
 import json
 import threading
@@ -17,17 +18,27 @@ from harness.wire import varint
 
 PLACE_PROTO = """name: "shop/place.proto" package: "shop" syntax: "proto3"
     message_type { name: "Place" field { name: "city" number: 1 type: TYPE_STRING } }"""
-PARCEL_PROTO = f"""name: "parcel.proto" package: "shop" syntax: "proto3"
-    dependency: {["shop/place.proto", *(module.DESCRIPTOR.name for module in (any_pb2, timestamp_pb2, date_pb2))]}""" + """
+PARCEL_PROTO = (
+    f"""name: "parcel.proto" package: "shop" syntax: "proto3"
+    dependency: {["shop/place.proto", *(module.DESCRIPTOR.name for module in (any_pb2, timestamp_pb2, date_pb2))]}"""
+    + """
     message_type { name: "Tree" field { name: "child" number: 1 type_name: ".shop.Tree" }
                                 field { name: "any" number: 2 type_name: ".google.protobuf.Any" } }
     message_type { name: "Events" nested_type { name: "Parcel"
         field { name: "weight_g" number: 1 type: TYPE_INT64 } field { name: "to" number: 2 type_name: ".shop.Place" }
         field { name: "at" number: 3 type_name: ".google.protobuf.Timestamp" } field { name: "due" number: 4 type_name: ".google.type.Date" } } }"""
+)
 
 
 def avro_record(name, **fields):
-    return json.dumps({"type": "record", "name": name, "namespace": "shop", "fields": [{"name": key, "type": kind} for key, kind in fields.items()]})
+    return json.dumps(
+        {
+            "type": "record",
+            "name": name,
+            "namespace": "shop",
+            "fields": [{"name": key, "type": kind} for key, kind in fields.items()],
+        }
+    )
 
 
 def framed(schema_id, payload):
@@ -68,12 +79,17 @@ class Registry(ThreadingHTTPServer):
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def add(self, subject, **schema):
-        found = self.schemas.setdefault(("subjects", subject, "versions", "1"), {**schema, "id": len(self.schemas) // 2 + 1, "subject": subject, "version": 1})
+        found = self.schemas.setdefault(
+            ("subjects", subject, "versions", "1"),
+            {**schema, "id": len(self.schemas) // 2 + 1, "subject": subject, "version": 1},
+        )
         return self.schemas.setdefault(("schemas", "ids", str(found["id"])), found)
 
     def avro(self, topic, schema, *references):
         """Returns a function that serializes a value. References are the subjects of named types."""
-        serializer = AvroSerializer(self.client, Schema(schema, "AVRO", [SchemaReference(name, name, 1) for name in references]))
+        serializer = AvroSerializer(
+            self.client, Schema(schema, "AVRO", [SchemaReference(name, name, 1) for name in references])
+        )
         return lambda value: serializer(value, SerializationContext(topic, "value"))
 
     def protobuf(self, name, **fields):
@@ -83,16 +99,47 @@ class Registry(ThreadingHTTPServer):
     def sound(self):
         """Returns payloads with the JSON that the console must show."""
         self.add("shop.Unit", schema=json.dumps({"type": "enum", "name": "shop.Unit", "symbols": ["USD", "EUR"]}))
-        self.add("shop.Money", references=[{"name": "shop.Unit", "subject": "shop.Unit", "version": 1}],
-                 schema=avro_record("Money", amount={"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}, unit="shop.Unit"))
-        bill = self.avro("bills", avro_record("Bill", id="long", total="shop.Money", note=["null", "string"], tags={"type": "map", "values": "bytes"}), "shop.Money")
+        self.add(
+            "shop.Money",
+            references=[{"name": "shop.Unit", "subject": "shop.Unit", "version": 1}],
+            schema=avro_record(
+                "Money",
+                amount={"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2},
+                unit="shop.Unit",
+            ),
+        )
+        bill = self.avro(
+            "bills",
+            avro_record(
+                "Bill", id="long", total="shop.Money", note=["null", "string"], tags={"type": "map", "values": "bytes"}
+            ),
+            "shop.Money",
+        )
         return [
-            (bill({"id": 2**53 + 1, "total": {"amount": decimal.Decimal("-12.50"), "unit": "EUR"}, "note": "a\u202eb", "tags": {"k": b"\xff"}}),
-             r'{"id":9007199254740993,"total":{"amount":"-12.50","unit":"EUR"},"note":"a\u202eb","tags":{"k":"/w=="}}'),
-            (self.protobuf("shop.Events.Parcel", weight_g=1250, to={"city": "Tromsø"}, at={"seconds": 86400}, due={"day": 3}),
-             '{"weight_g":1250,"to":{"city":"Tromsø"},"at":"1970-01-02T00:00:00Z","due":"GAM="}'),
+            (
+                bill(
+                    {
+                        "id": 2**53 + 1,
+                        "total": {"amount": decimal.Decimal("-12.50"), "unit": "EUR"},
+                        "note": "a\u202eb",
+                        "tags": {"k": b"\xff"},
+                    }
+                ),
+                r'{"id":9007199254740993,"total":{"amount":"-12.50","unit":"EUR"},"note":"a\u202eb","tags":{"k":"/w=="}}',
+            ),
+            (
+                self.protobuf(
+                    "shop.Events.Parcel", weight_g=1250, to={"city": "Tromsø"}, at={"seconds": 86400}, due={"day": 3}
+                ),
+                '{"weight_g":1250,"to":{"city":"Tromsø"},"at":"1970-01-02T00:00:00Z","due":"GAM="}',
+            ),
             (self.protobuf("shop.Tree", child={}), '{"child":{}}'),
-            (JSONSerializer('{"title": "Sizes", "type": "array"}', self.client)([4711], SerializationContext("sizes", "value")), "[4711]"),
+            (
+                JSONSerializer('{"title": "Sizes", "type": "array"}', self.client)(
+                    [4711], SerializationContext("sizes", "value")
+                ),
+                "[4711]",
+            ),
         ]
 
     def unknown(self):
@@ -101,6 +148,7 @@ class Registry(ThreadingHTTPServer):
 
     def hostile(self):
         """Returns payloads with a part of the reason why they are not decoded."""
+
         def avro(subject, schema, payload, **rest):
             return framed(self.add(subject, schema=schema, **rest)["id"], payload)
 
@@ -110,9 +158,22 @@ class Registry(ThreadingHTTPServer):
         return [
             (avro("nulls", '{"type": "array", "items": "null"}', varint(2**40)), "decodes to more than 4 MiB"),
             (avro("chain", avro_record("Chain", next=["null", "Chain"]), b"\2" * 9000), "more than 96 levels"),
-            (avro("huge", '{"type": "bytes", "logicalType": "big-decimal"}', varint(11) + b"\2\1" + varint(2**61)), "too many digits"),
-            (avro("circle", '"int"', b"\0", references=[{"name": "a", "subject": "circle", "version": 1}]), "more than 64 references"),
-            (avro("wordy", json.dumps({"type": "array", "items": json.loads(avro_record("W", **{"w" * 9000: "null"}))}), varint(300) + b"\0"), "larger than 2 MiB"),
+            (
+                avro("huge", '{"type": "bytes", "logicalType": "big-decimal"}', varint(11) + b"\2\1" + varint(2**61)),
+                "too many digits",
+            ),
+            (
+                avro("circle", '"int"', b"\0", references=[{"name": "a", "subject": "circle", "version": 1}]),
+                "more than 64 references",
+            ),
+            (
+                avro(
+                    "wordy",
+                    json.dumps({"type": "array", "items": json.loads(avro_record("W", **{"w" * 9000: "null"}))}),
+                    varint(300) + b"\0",
+                ),
+                "larger than 2 MiB",
+            ),
             (tree + b"\x1b" * 9000, "recursion"),
             (self.protobuf("shop.Tree", any=nested), "levels"),
             (tree[:5] + varint(2**40), "message type that is not in the schema"),

@@ -1,4 +1,5 @@
 """The bucket in the console."""
+
 import re
 
 import pytest

@@ -1,6 +1,7 @@
 """Tests of daily work with a broker as in a container: it listens on all addresses, and the browser uses the name
 of an ingress, without TLS. Later tests need the results of earlier ones.
 """
+
 import json
 import os
 import subprocess
@@ -16,16 +17,29 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
 INGRESS, STRANGER = "ouzel.example", "evil.example"
 LAPTOP_SCREEN = (1280, 720)
-PAGES = {"overview": "overview", "topics": "topics", "messages": "topics/{topic}", "partitions": "topics/{topic}/partitions",
-         "readers": "topics/{topic}/groups", "settings": "topics/{topic}/settings", "groups": "groups", "group": "groups/{group}",
-         "transactions": "transactions", "cluster": "cluster", "shards": "shards", "configuration": "configuration"}
+PAGES = {
+    "overview": "overview",
+    "topics": "topics",
+    "messages": "topics/{topic}",
+    "partitions": "topics/{topic}/partitions",
+    "readers": "topics/{topic}/groups",
+    "settings": "topics/{topic}/settings",
+    "groups": "groups",
+    "group": "groups/{group}",
+    "transactions": "transactions",
+    "cluster": "cluster",
+    "shards": "shards",
+    "configuration": "configuration",
+}
 
 
 class Exposed(brokers.Ouzel):
     """An ouzel whose Kafka port listens on all addresses."""
 
     def command(self):
-        return [f"0.0.0.0:{self.port}" if word == self.bootstrap else word for word in super().command()] + ["--insecure"]
+        return [f"0.0.0.0:{self.port}" if word == self.bootstrap else word for word in super().command()] + [
+            "--insecure"
+        ]
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +81,9 @@ def test_a_whole_value_and_a_whole_record_are_copied_without_tls(console, broker
     broker.run("produce", "traced", "--header", "a=b", lines=f"{value}\n")
     for name in ("localhost", INGRESS):
         open_under(console, name, "topics/traced", "Showing 4 record")
-        assert copied(console, "[aria-label='Copy the value at offset 3']") == value, f"the whole value is copied under {name}"
+        assert copied(console, "[aria-label='Copy the value at offset 3']") == value, (
+            f"the whole value is copied under {name}"
+        )
         record = json.loads(copied(console, "[aria-label='Copy the record at offset 0']"))
         assert record == consumed(console, "traced")[0], f"the record is copied as the command prints it: {record}"
 
@@ -76,8 +92,15 @@ def test_an_export_has_the_original_bytes_of_all_matches_and_names_its_gaps(cons
     broker.run("topic", "create", "mixed", "--partitions", 1)
     payloads = [payload for payload, _ in registry.sound()]
     with wire.Client(broker.bootstrap) as client:
-        client.produce("mixed", *payloads, (b"\xff", b"\xfe"), (b"gone", None), b"x" * 9000, *(b"line %d" % n for n in range(600)),
-                       timestamp=int(time.time()) * 1000)
+        client.produce(
+            "mixed",
+            *payloads,
+            (b"\xff", b"\xfe"),
+            (b"gone", None),
+            b"x" * 9000,
+            *(b"line %d" % n for n in range(600)),
+            timestamp=int(time.time()) * 1000,
+        )
     all_rows = consumed(console, "mixed")
     for query in ("", "order=oldest"):
         open_under(console, INGRESS, f"topics/mixed?{query}", "Showing 50 record")
@@ -94,7 +117,9 @@ def test_an_export_has_the_original_bytes_of_all_matches_and_names_its_gaps(cons
     assert len(exported(console, "traced", "Skipped 1 record")) == 4, "no record is saved in part"
     browser.screenshot("export")
     command = browser.find(".notice .command").text.replace("ouzel", broker.binary, 1)
-    printed = subprocess.run([*command.split(), "--bootstrap", broker.native], capture_output=True, text=True, timeout=60)
+    printed = subprocess.run(
+        [*command.split(), "--bootstrap", broker.native], capture_output=True, text=True, timeout=60
+    )
     assert len(printed.stdout.splitlines()) == 5, f"{command} prints all records: {printed.stderr}"
 
 
@@ -184,7 +209,9 @@ def copied(console, selector):
     """Clicks a button that copies. Returns the text that a paste then inserts."""
     console.browser.click(selector)
     console.browser.see("copied", selector)
-    console.browser.run("document.body.append(Object.assign(document.createElement('textarea'), { id: 'pasted' })); pasted.focus()")
+    console.browser.run(
+        "document.body.append(Object.assign(document.createElement('textarea'), { id: 'pasted' })); pasted.focus()"
+    )
     console.browser.find("#pasted").send_keys(CONTROL, "v")
     return console.browser.run("const { value } = pasted; pasted.remove(); return value")
 
@@ -205,7 +232,9 @@ def exported(console, topic, outcome):
 def sorted_by(console, name, column):
     """Sorts by the column `name`. Returns the cells of `column`."""
     # A refresh may replace the table, so one script finds the button and clicks it.
-    console.browser.run("[...document.querySelectorAll('th button')].find((node) => node.textContent === arguments[0]).click()", name)
+    console.browser.run(
+        "[...document.querySelectorAll('th button')].find((node) => node.textContent === arguments[0]).click()", name
+    )
     return console.texts(f"[data-name='{column}']")
 
 
@@ -214,10 +243,15 @@ def every_page(console, verdict):
     faults = []
     for name, hash_ in PAGES.items():
         console.page(hash_.format(topic="safe", group="audit"))
-        browser.until(f"{name} is loaded", "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')")
+        browser.until(
+            f"{name} is loaded", "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')"
+        )
         browser.wait(f"{name} says “{verdict}”", lambda: console.texts("#state .badge")[:1] == [verdict])
         browser.screenshot(f"{name}-1280-{verdict.replace(' ', '-')}")
-        faults += browser.run("""return [...document.querySelectorAll(".badge, .scroll")]
+        faults += browser.run(
+            """return [...document.querySelectorAll(".badge, .scroll")]
             .filter((node) => node.getClientRects().length > 1 || node.scrollWidth > node.clientWidth)
-            .map((node) => `${arguments[0]}: ${node.ariaLabel ?? node.textContent}`)""", name)
+            .map((node) => `${arguments[0]}: ${node.ariaLabel ?? node.textContent}`)""",
+            name,
+        )
     assert not faults, f"everything fits: {faults}"

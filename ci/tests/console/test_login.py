@@ -1,4 +1,5 @@
 """Tests of the console of a broker with a token, in the order in which a person would use it."""
+
 import pytest
 
 from harness import logins
@@ -56,8 +57,14 @@ def test_a_topic_lists_exactly_the_acls_that_apply_to_it_with_denies_first(conso
     browser.click(".tabs a[href$=acls]")
     browser.see("No ACLs apply to this topic")
 
-    for user, *resource in (("shorter", "--topic", "sal"), ("longer", "--topic-prefix", "salaries-"), ("group", "--group", "salaries"),
-                            ("audit", "--topic", "*"), ("hr", "--topic", "salaries"), ("intern", "--topic-prefix", "sal", "--deny")):
+    for user, *resource in (
+        ("shorter", "--topic", "sal"),
+        ("longer", "--topic-prefix", "salaries-"),
+        ("group", "--group", "salaries"),
+        ("audit", "--topic", "*"),
+        ("hr", "--topic", "salaries"),
+        ("intern", "--topic-prefix", "sal", "--deny"),
+    ):
         ouzel(console, "acl", "add", "--user", user, "--operation", "read", *resource)
     console.cells("Topic ACLs", "Principal", ["User:intern", "User:audit", "User:hr"])
     console.cells("Topic ACLs", "Permission", ["deny", "allow", "allow"])
@@ -71,7 +78,9 @@ def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
     log_in(console, USER, PASSWORD)
     browser.see("orders")
     assert "salaries" not in browser.find("main").text, "the other topic is hidden"
-    assert browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], "the pages of the cluster are hidden"
+    assert browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], (
+        "the pages of the cluster are hidden"
+    )
     page(console, "topics/salaries")
     browser.see(f"User:{USER} is not authorized for describe on topic salaries")
 
@@ -95,9 +104,16 @@ def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, brows
     ouzel(console, "quota", "set", "--user", "batch", "--produce", "1MiB")
     ouzel(console, "group", "reset-offsets", "payroll", "--topic", "salaries", "--to-earliest", "--execute")
     browser.see("Quotas", "#nav")
-    for hash_, text in (("topics/salaries", "Showing"), ("topics/salaries/partitions", "End offset"), ("topics/salaries/settings", "retention.ms"),
-                        ("groups/payroll", "Assignor"), ("groups/payroll/settings", "ouzel.share.order"),
-                        ("configuration", "num.partitions"), ("access", "SCRAM"), ("quotas", "user batch")):
+    for hash_, text in (
+        ("topics/salaries", "Showing"),
+        ("topics/salaries/partitions", "End offset"),
+        ("topics/salaries/settings", "retention.ms"),
+        ("groups/payroll", "Assignor"),
+        ("groups/payroll/settings", "ouzel.share.order"),
+        ("configuration", "num.partitions"),
+        ("access", "SCRAM"),
+        ("quotas", "user batch"),
+    ):
         assert offered(console, hash_, text) == [], hash_
 
     ouzel(console, "acl", "add", "--user", USER, "--operation", "alter-configs", "--cluster")

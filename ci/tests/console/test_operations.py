@@ -1,4 +1,5 @@
 """Tests of an operator's work with five nodes. Later tests need the results of earlier ones."""
+
 import json
 
 import pytest
@@ -57,7 +58,10 @@ def test_the_first_page_names_a_busy_topic_and_its_client_on_another_node(consol
     def are_named():
         producer.produce("scratch", b"x" * 4000, partition=partition)
         producer.flush()
-        return [text.split()[0] for text in console.texts(".ranking tr:first-child td:first-child")][:2] == ["scratch", "firehose"]
+        return [text.split()[0] for text in console.texts(".ranking tr:first-child td:first-child")][:2] == [
+            "scratch",
+            "firehose",
+        ]
 
     console.page("overview", "5 of 5 up", "billing")
     browser.wait("the topic and the client are the busiest", are_named)
@@ -67,7 +71,9 @@ def test_a_topic_is_emptied_unless_it_is_compacted(console, broker):
     empty(console, "scratch", "The topic was emptied.")
     assert console.texts(".facts dd")[0] == "0", "the page counts no deleted records"
     assert broker.run("consume", "scratch", "--from", "earliest", "-e") == ""
-    assert console.browser.run("return document.querySelector('#empty button').disabled"), "a second click deletes nothing"
+    assert console.browser.run("return document.querySelector('#empty button').disabled"), (
+        "a second click deletes nothing"
+    )
 
     broker.run("topic", "alter", "scratch", "--config", "cleanup.policy=compact")
     empty(console, "scratch", "It is compacted")
@@ -90,7 +96,10 @@ def test_a_transaction_goes_on_after_its_topic_is_emptied(console, broker):
 
 def test_a_quota_is_added_changed_and_deleted(console, browser, broker):
     def rates():
-        return [(row["producer_byte_rate"], row["consumer_byte_rate"]) for row in json.loads(broker.run("quota", "list", "--json"))["quotas"]]
+        return [
+            (row["producer_byte_rate"], row["consumer_byte_rate"])
+            for row in json.loads(broker.run("quota", "list", "--json"))["quotas"]
+        ]
 
     console.page("quotas", "There are no quotas")
     browser.act("Add a quota")
@@ -170,8 +179,14 @@ def test_two_dead_nodes_make_one_banner_and_no_zero(console, browser, broker, no
     for node in lost:
         nodes.node(node).kill()
 
-    for hash_, text in (("cluster", "3 of 5 nodes are up"), ("topics/orders/partitions", "offline"), ("topics/orders", "records may be missing"),
-                        ("overview", "Shaded periods"), ("groups", "incomplete"), ("topics", "incomplete")):
+    for hash_, text in (
+        ("cluster", "3 of 5 nodes are up"),
+        ("topics/orders/partitions", "offline"),
+        ("topics/orders", "records may be missing"),
+        ("overview", "Shaded periods"),
+        ("groups", "incomplete"),
+        ("topics", "incomplete"),
+    ):
         console.page(hash_, text)
         browser.screenshot(f"outage-{hash_.replace('/', '-')}")
         assert len(console.texts(".notice")) == 1, hash_

@@ -1,4 +1,5 @@
 """`--record -k picture` takes the screenshots for the README and the guide: an online shop on three nodes."""
+
 import contextlib
 import json
 import math
@@ -16,11 +17,21 @@ from harness.options import only_if
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console"), only_if(lambda options: options.record)]
 
 # Each topic's producer, and its average records per second.
-TOPICS = {"page-views": ("storefront", 3000), "inventory": ("warehouse", 1200), "orders": ("checkout", 600),
-          "payments": ("payment-gateway", 450), "shipments": ("dispatch", 150)}
+TOPICS = {
+    "page-views": ("storefront", 3000),
+    "inventory": ("warehouse", 1200),
+    "orders": ("checkout", 600),
+    "payments": ("payment-gateway", 450),
+    "shipments": ("dispatch", 150),
+}
 # Each group's topic, and its commit interval in milliseconds.
-GROUPS = {"analytics": ("page-views", 3000), "recommendations": ("page-views", 1000), "search-index": ("inventory", 2000),
-          "billing": ("orders", 1000), "fraud-check": ("payments", 1000)}
+GROUPS = {
+    "analytics": ("page-views", 3000),
+    "recommendations": ("page-views", 1000),
+    "search-index": ("inventory", 2000),
+    "billing": ("orders", 1000),
+    "fraud-check": ("payments", 1000),
+}
 PARTITION_COUNT = 6
 CHART_S = 300
 WARM_UP_S = 20
@@ -92,7 +103,12 @@ def produce(broker, topic, stop):
 
 def consume(broker, group, stop):
     topic, commit_ms = GROUPS[group]
-    settings = {"bootstrap.servers": broker.bootstrap, "group.id": group, "client.id": group, "auto.commit.interval.ms": commit_ms}
+    settings = {
+        "bootstrap.servers": broker.bootstrap,
+        "group.id": group,
+        "client.id": group,
+        "auto.commit.interval.ms": commit_ms,
+    }
     with contextlib.closing(Consumer(settings)) as consumer:
         consumer.subscribe([topic])
         while not stop.is_set():
@@ -100,9 +116,12 @@ def consume(broker, group, stop):
 
 
 def order(draw):
-    return json.dumps({
-        "status": draw.choice(["placed", "paid", "shipped"]),
-        "customer": {"id": draw.getrandbits(62), "city": draw.choice(["Lisbon", "Osaka", "Denver", "Nairobi"])},
-        "items": [{"sku": f"A-{draw.randrange(100, 999)}", "quantity": draw.randrange(1, 5)} for _ in range(2)],
-        "total": draw.randrange(900, 30_000) / 100,
-    }, separators=(",", ":"))
+    return json.dumps(
+        {
+            "status": draw.choice(["placed", "paid", "shipped"]),
+            "customer": {"id": draw.getrandbits(62), "city": draw.choice(["Lisbon", "Osaka", "Denver", "Nairobi"])},
+            "items": [{"sku": f"A-{draw.randrange(100, 999)}", "quantity": draw.randrange(1, 5)} for _ in range(2)],
+            "total": draw.randrange(900, 30_000) / 100,
+        },
+        separators=(",", ":"),
+    )

@@ -1,4 +1,5 @@
 """A queue in the console."""
+
 import contextlib
 
 import pytest
@@ -18,7 +19,10 @@ def broker(module_testbed):
 
 
 def test_the_pages_of_groups_have_the_jobs(console, browser, broker):
-    with contextlib.closing(Client(broker.bootstrap)) as client, contextlib.closing(Queue(client, client.create())) as queue:
+    with (
+        contextlib.closing(Client(broker.bootstrap)) as client,
+        contextlib.closing(Queue(client, client.create())) as queue,
+    ):
         queue.start().add(*"abcdef")
         session = queue.session()
         session.settle(session.take(3)[2:], REJECT)
@@ -38,7 +42,9 @@ def test_the_pages_of_groups_have_the_jobs(console, browser, broker):
 def test_dead_letters_are_inspected_and_redriven(console, browser, broker):
     broker.run("queue", "create", "hooks")
     broker.run("produce", "hooks", lines="a\nb\nc\n")
-    execute(broker.binary, "queue", "work", "hooks", "--bootstrap", broker.native, "--count", 3, "--", "sh", "-c", "exit 65")
+    execute(
+        broker.binary, "queue", "work", "hooks", "--bootstrap", broker.native, "--count", 3, "--", "sh", "-c", "exit 65"
+    )
 
     console.page("groups/hooks", "dlq.hooks holds 3 dead letters")
     browser.click("#dead-letters a")

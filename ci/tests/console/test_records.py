@@ -1,4 +1,5 @@
 """A topic's Messages tab."""
+
 import json
 
 import pytest
@@ -35,8 +36,10 @@ def test_the_json_tree_expands_and_collapses_from_the_keyboard(console, browser)
 
 
 def test_the_json_tree_shows_numbers_keys_and_markup_exactly_as_written(console, browser):
-    value = (r'{"id":9007199254740993,"id":[1e999,-0,1.10,{},[],[null]],"2":"\u202e","1":"\\\"]},:",'
-             r'"__proto__":{"<b>":"<img/src=x/onerror=alert(1)>"}}')
+    value = (
+        r'{"id":9007199254740993,"id":[1e999,-0,1.10,{},[],[null]],"2":"\u202e","1":"\\\"]},:",'
+        r'"__proto__":{"<b>":"<img/src=x/onerror=alert(1)>"}}'
+    )
     show(console, "exact", value, '{"broken":')
     browser.choose("#field-values", "tree")
 
@@ -64,8 +67,11 @@ def test_deeply_nested_json_opens_on_demand_and_ends_in_plain_text(console, brow
     browser.see("[ 1 item ]", ".json")
     assert len(console.texts(".json details")) == 4
 
-    browser.until("every level is open", """document.querySelector(".json details:not([open]) > summary")?.click();
-        return document.querySelector(".json .literal") !== null""")
+    browser.until(
+        "every level is open",
+        """document.querySelector(".json details:not([open]) > summary")?.click();
+        return document.querySelector(".json .literal") !== null""",
+    )
     assert len(console.texts(".json details")) == 32
     assert browser.run("return document.documentElement.scrollWidth <= innerWidth")
 

@@ -1,4 +1,5 @@
 """Uses the console in the order in which a person would. Later tests need the topics and groups of earlier ones."""
+
 import json
 import subprocess
 import time
@@ -86,7 +87,9 @@ def test_an_odd_record_neither_hides_others_nor_looks_like_another(console, brow
     broker.run("produce", ODD, lines=f"{DEEP}\n{TURNED}\nlast\n")
     console.page(f"topics/{ODD}/messages?partition=0", "last", "of no date", "none", DEEP[:100], "e2 80 ae")
     browser.screenshot("messages-odd")
-    styles = browser.run("return [...document.querySelectorAll('.records :is(code, pre)')].map((node) => getComputedStyle(node).unicodeBidi)")
+    styles = browser.run(
+        "return [...document.querySelectorAll('.records :is(code, pre)')].map((node) => getComputedStyle(node).unicodeBidi)"
+    )
     assert styles and set(styles) == {"isolate"}, f"the text beside a value keeps its direction: {styles}"
 
 
@@ -100,8 +103,13 @@ def test_a_page_that_follows_shows_new_records(console, browser, broker):
 
 def test_headers_binary_values_and_tombstones_are_marked(console, browser, broker):
     def kcat(*words, lines):
-        subprocess.run(["kcat", "-b", broker.bootstrap, "-P", "-t", TOPIC, "-p", "1", *words], input=lines, text=True, check=True,
-                       timeout=60)
+        subprocess.run(
+            ["kcat", "-b", broker.bootstrap, "-P", "-t", TOPIC, "-p", "1", *words],
+            input=lines,
+            text=True,
+            check=True,
+            timeout=60,
+        )
 
     kcat("-k", "k1", "-H", "trace-id=4bf92f35", "-H", f"html={SCRIPT}", lines="with headers")
     kcat("-K", ":", "-Z", lines="k2:\n")
@@ -128,7 +136,9 @@ def test_partitions_are_merged_by_time_and_filtered(console, browser, broker):
     broker.run("topic", "create", "merged", "--partitions", 3)
     with wire.Client(broker.bootstrap) as client:
         for n, value in enumerate(values):
-            client.send(wire.produce_request("merged", wire.batch(value.encode(), timestamp=(start + n) * 1000), min(n % 5, 2)))
+            client.send(
+                wire.produce_request("merged", wire.batch(value.encode(), timestamp=(start + n) * 1000), min(n % 5, 2))
+            )
     for query, ordered in (("", values[::-1]), ("order=oldest", values)):
         console.page(f"topics/merged/messages?{query}", ordered[0])
         console.listed(ordered[:50])
@@ -205,7 +215,9 @@ def test_payloads_with_schemas_are_decoded_and_hostile_ones_show_a_reason(consol
     console.listed([sound[0][1]])
     console.page("topics/hostile/messages?order=oldest", f"Showing {len(hostile)} record")
     reasons = console.texts(".value .hint")
-    assert len(reasons) == len(hostile) and all(part in reason for (_, part), reason in zip(hostile, reasons)), f"each has its reason: {reasons}"
+    assert len(reasons) == len(hostile) and all(part in reason for (_, part), reason in zip(hostile, reasons)), (
+        f"each has its reason: {reasons}"
+    )
     before = registry.lookups
     console.page("topics/numbers/messages?search=nowhere", "No records match")
     assert registry.lookups - before <= 64, "unknown ids do not flood the registry"
@@ -268,31 +280,54 @@ def test_the_plots_show_earlier_traffic_and_have_labels(console, browser):
     browser.find(".frame polyline")
     browser.choose("#field-period", "3600000")
     assert "−1 h" in console.texts(".frame text"), "the plots span an hour"
-    browser.until("a latency was seen", "return document.querySelector('svg[aria-label*=p99] :is(polyline, circle)') !== null")
-    labels = browser.run("return [...document.querySelectorAll('.frame svg')].map((svg) => svg.getAttribute('aria-label'))")
+    browser.until(
+        "a latency was seen", "return document.querySelector('svg[aria-label*=p99] :is(polyline, circle)') !== null"
+    )
+    labels = browser.run(
+        "return [...document.querySelectorAll('.frame svg')].map((svg) => svg.getAttribute('aria-label'))"
+    )
     assert len(labels) == 6 and all(label.startswith("now:") for label in labels), f"each plot has a text: {labels}"
 
 
 def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browser):
-    pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}/partitions",
-             "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
-             "group-settings": f"groups/{GROUP}/settings", "acls": f"topics/{TOPIC}/acls",
-             "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
-             "cluster": "cluster", "limits": "cluster/limits", "backups": "backups",
-             "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
+    pages = {
+        "overview": "overview",
+        "topics": "topics",
+        "topic": f"topics/{TOPIC}/partitions",
+        "messages": f"topics/{TOPIC}/messages?partition=1",
+        "groups": "groups",
+        "group": f"groups/{GROUP}",
+        "group-settings": f"groups/{GROUP}/settings",
+        "acls": f"topics/{TOPIC}/acls",
+        "decoded": "topics/typed/messages?first=0",
+        "readers": f"topics/{TOPIC}/groups",
+        "settings": f"topics/{TOPIC}/settings",
+        "cluster": "cluster",
+        "limits": "cluster/limits",
+        "backups": "backups",
+        "shards": "shards",
+        "configuration": "configuration",
+        "quotas": "quotas",
+    }
     wide, unnamed = [], []
     for width, height in (SMALL_SCREEN, LARGE_SCREEN):
         browser.size(width, height)
         for name, hash_ in pages.items():
             console.page(hash_)
-            browser.until(f"{name} is loaded", "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')")
+            browser.until(
+                f"{name} is loaded",
+                "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')",
+            )
             if "messages" in hash_:
                 browser.see("Showing")
             browser.run("document.querySelectorAll('details').forEach((node) => { node.open = true; })")
             if browser.run("return document.documentElement.scrollWidth > arguments[0]", width):
                 wide.append(f"{name} at {width}")
-            unnamed += browser.run("""return [...document.querySelectorAll("main :is(input, select, textarea)")]
-                .filter((node) => node.labels.length === 0).map((node) => `${arguments[0]} ${node.id}`)""", name)
+            unnamed += browser.run(
+                """return [...document.querySelectorAll("main :is(input, select, textarea)")]
+                .filter((node) => node.labels.length === 0).map((node) => `${arguments[0]} ${node.id}`)""",
+                name,
+            )
             for scheme in ("dark", "light"):
                 browser.scheme(scheme)
                 browser.screenshot(f"{name}-{width}-{scheme}")
@@ -352,10 +387,20 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
 def test_the_browser_has_logged_no_error_and_contacted_no_other_host(browser):
     browser.listen()
     # The browser logs each refused request, and some checks send one.
-    expected = ("topics/nothing", "groups/nothing", "/records - Failed", "topics/merged - Failed", "/api/v1/topics - Failed")
+    expected = (
+        "topics/nothing",
+        "groups/nothing",
+        "/records - Failed",
+        "topics/merged - Failed",
+        "/api/v1/topics - Failed",
+    )
     # This broker has no bucket, which the page of backups learns from a 404.
     expected += ("/api/v1/bucket - Failed", "/api/v1/backups - Failed")
-    errors = [text for level, text in browser.said if level in ("SEVERE", "WARNING") and not any(part in text for part in expected)]
+    errors = [
+        text
+        for level, text in browser.said
+        if level in ("SEVERE", "WARNING") and not any(part in text for part in expected)
+    ]
     assert not errors, f"the console is quiet: {errors}"
     hosts = browser.hosts()
     assert hosts == browser.opened, f"only the broker is asked: {hosts}"
@@ -374,7 +419,9 @@ def test_the_page_says_that_the_broker_is_gone(console, browser, broker):
 def printed(console):
     """Runs the command that the page prints, and returns its output."""
     line = console.browser.find(".command").text.replace("ouzel", console.broker.binary, 1)
-    done = subprocess.run(f"{line} --bootstrap {console.broker.native}", shell=True, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        f"{line} --bootstrap {console.broker.native}", shell=True, capture_output=True, text=True, timeout=60
+    )
     assert done.returncode == 0, f"{line} is accepted: {done.stderr}"
     return done.stdout
 
@@ -401,8 +448,12 @@ def check_reset(console, group, partitions):
     console.page(f"groups/{group}", "The group has no members")
     browser.click("#reset summary")
     starts, ends = ["0"] * partitions, console.texts("[data-name='End offset']")
-    for target, argument, planned in (("earliest", None, starts), ("latest", None, ends), ("timestamp", "2001-01-01T00:00", starts),
-                                      ("offset", "1", ["1"] * partitions)):
+    for target, argument, planned in (
+        ("earliest", None, starts),
+        ("latest", None, ends),
+        ("timestamp", "2001-01-01T00:00", starts),
+        ("offset", "1", ["1"] * partitions),
+    ):
         browser.choose("#reset-to", target)
         if argument:
             browser.choose("#reset input:required", argument)
@@ -412,8 +463,10 @@ def check_reset(console, group, partitions):
     browser.choose("#reset-to", "shift")
     browser.type("#field-shift", "-1")
     assert not console.texts("#reset-apply"), "a changed form needs a new dry run"
-    browser.driver.execute_script("const input = document.querySelector('#field-shift'); input.form.requestSubmit();"
-                                  "input.dispatchEvent(new Event('input', {bubbles: true}))")
+    browser.driver.execute_script(
+        "const input = document.querySelector('#field-shift'); input.form.requestSubmit();"
+        "input.dispatchEvent(new Event('input', {bubbles: true}))"
+    )
     browser.see("You changed the form during the dry run")
     assert not console.texts("#reset-apply"), "a change during the dry run needs a new dry run"
     browser.press(ENTER)
@@ -438,10 +491,23 @@ def check_transactions(console, partitions):
     topic, name = "payments", "till/<b>1"
     console.broker.run("topic", "create", topic, "--partitions", partitions, "--replication-factor", 1)
     for partition in range(partitions):
-        produce, messages = ["produce", topic, "--partition", str(partition)], f"topics/{topic}/messages?partition={partition}"
+        produce, messages = (
+            ["produce", topic, "--partition", str(partition)],
+            f"topics/{topic}/messages?partition={partition}",
+        )
         console.broker.run(*produce, "--transactional-id", name, lines="paid\n")
-        words = [console.broker.binary, *produce, "--transactional-id", name, "--verbose", "--bootstrap", console.broker.native]
-        with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0) as producer:
+        words = [
+            console.broker.binary,
+            *produce,
+            "--transactional-id",
+            name,
+            "--verbose",
+            "--bootstrap",
+            console.broker.native,
+        ]
+        with subprocess.Popen(
+            words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0
+        ) as producer:
             producer.stdin.write(b"pending\n")
             assert producer.stdout.readline(), "the transaction has a record"
             console.broker.run(*produce, lines="later\n")

@@ -1,4 +1,5 @@
 """Consumers of both protocols that read a backlog request by request, as quickly or as slowly as a test tells them to."""
+
 import functools
 import json
 import socket
@@ -40,7 +41,9 @@ def forget_cache(broker):
 class Reader:
     """A Kafka consumer without a fetch session, which always lists its partitions in the same order."""
 
-    def __init__(self, testbed, broker, topic, partitions=(0,), bytes_max=RESPONSE_BYTES, partition_bytes=PARTITION_BYTES):
+    def __init__(
+        self, testbed, broker, topic, partitions=(0,), bytes_max=RESPONSE_BYTES, partition_bytes=PARTITION_BYTES
+    ):
         self.topic, self.bytes_max, self.partition_bytes = topic, bytes_max, partition_bytes
         self.offsets = dict.fromkeys(partitions, 0)
         self.connection = testbed.enter_context(self.connect(broker))
@@ -66,10 +69,19 @@ class Reader:
             self.fetch()
 
     def send(self, **fields):
-        rows = [{"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": self.partition_bytes}
-                for partition, offset in self.offsets.items()]
-        self.connection.post("Fetch", 11, MaxWaitMs=30_000, MinBytes=1, MaxBytes=self.bytes_max,
-                             Topics=[{"Topic": self.topic, "Partitions": rows}], **fields)
+        rows = [
+            {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": self.partition_bytes}
+            for partition, offset in self.offsets.items()
+        ]
+        self.connection.post(
+            "Fetch",
+            11,
+            MaxWaitMs=30_000,
+            MinBytes=1,
+            MaxBytes=self.bytes_max,
+            Topics=[{"Topic": self.topic, "Partitions": rows}],
+            **fields,
+        )
 
     def receive(self):
         sizes = {}
@@ -114,13 +126,18 @@ class NativeReader(Reader):
     """A consumer of the native protocol. docs/internals/formats/native-protocol.md has the layouts."""
 
     def connect(self, broker):
-        self.topic_id = int(json.loads(broker.get(f"/api/v1/topics/{self.topic}")[1])["topic_id"], 16).to_bytes(16, "little")
+        self.topic_id = int(json.loads(broker.get(f"/api/v1/topics/{self.topic}")[1])["topic_id"], 16).to_bytes(
+            16, "little"
+        )
         connection = connections.Native(broker.native, within_s=60)
         assert connection.hello() == 0
         return connection
 
     def send(self):
-        rows = [self.topic_id + struct.pack("<IQI", partition, offset, self.partition_bytes) for partition, offset in self.offsets.items()]
+        rows = [
+            self.topic_id + struct.pack("<IQI", partition, offset, self.partition_bytes)
+            for partition, offset in self.offsets.items()
+        ]
         body = struct.pack("<IIII", 30_000, 1, self.bytes_max, len(rows)) + b"".join(rows)
         self.connection.socket.sendall(connections.native_frame(connections.FETCH, body))
 
@@ -130,7 +147,7 @@ class NativeReader(Reader):
         position = 4 + 42 * len(self.offsets)
         for partition, error, size in struct.iter_unpack("<16xIH16xI", body[4:position]):
             assert error == 0
-            yield partition, body[position:position + size]
+            yield partition, body[position : position + size]
             position += size
 
 

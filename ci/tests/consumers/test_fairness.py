@@ -1,4 +1,5 @@
 """When a limit of the broker cuts responses short, every partition still gets its share of them."""
+
 import json
 import random
 
@@ -19,7 +20,9 @@ class ShufflingReader(Reader):
     """A consumer that lists its partitions in a new order each time, as kafka-python does."""
 
     def send(self):
-        self.offsets = dict(random.Random(sum(self.offsets.values())).sample(list(self.offsets.items()), len(self.offsets)))
+        self.offsets = dict(
+            random.Random(sum(self.offsets.values())).sample(list(self.offsets.items()), len(self.offsets))
+        )
         super().send()
 
 
@@ -31,7 +34,9 @@ def expect_even_shares(reader, batch_count):
     """Reads half of the backlog, by which time every partition must have had at least half of an equal share."""
     while sum(reader.offsets.values()) < PARTITION_COUNT * batch_count // 2:
         sizes = reader.fetch()
-        assert isinstance(reader, SessionReader) or list(sizes) == list(reader.offsets), "a response keeps the order of its request"
+        assert isinstance(reader, SessionReader) or list(sizes) == list(reader.offsets), (
+            "a response keeps the order of its request"
+        )
     assert min(reader.offsets.values()) >= batch_count // 4, reader.offsets
 
 
@@ -65,7 +70,9 @@ def test_every_partition_gets_its_share_from_the_bucket(testbed):
     def local_bytes():
         return sum(row["bytes"] for row in json.loads(broker.run("topic", "describe", "t", "--json"))["partitions"])
 
-    broker = start(testbed, 1, {**quick_settings(testbed), "remote.storage.chunk.bytes": "1MiB", "memory.bytes.max": "128MiB"})
+    broker = start(
+        testbed, 1, {**quick_settings(testbed), "remote.storage.chunk.bytes": "1MiB", "memory.bytes.max": "128MiB"}
+    )
     fill(broker, "t", PARTITION_COUNT, 80, 100_000, [("remote.storage.enable", "true"), ("local.retention.ms", "300")])
     assert eventually(lambda: local_bytes() == 0)
     for kind in (Reader, SessionReader, NativeReader):

@@ -1,4 +1,5 @@
 """A fast reader gets what it asks for, a slow one is left alone, and neither notices the other."""
+
 import contextlib
 import json
 import pathlib
@@ -34,7 +35,7 @@ def upload_slowly(broker, bytes_per_s):
     request, step = wire.produce_request("t", batch_of(FULL_BATCH_BYTES)), bytes_per_s // 10
     with wire.Client(broker.bootstrap) as client:
         for position in range(0, len(request), step):
-            client.socket.sendall(request[position:position + step])
+            client.socket.sendall(request[position : position + step])
             time.sleep(0.1)
         client.expect_produced()
 
@@ -42,6 +43,7 @@ def upload_slowly(broker, bytes_per_s):
 @contextlib.contextmanager
 def live_producer(broker):
     """Keeps the journal busy, which makes the broker read from disk in small steps."""
+
     def produce():
         while not done.wait(0.005):
             client.produce("live", b"v")
@@ -73,14 +75,20 @@ def test_a_fast_reader_soon_gets_as_much_for_each_round_trip_as_it_asks_for(test
     assert max(deep.fetch()[0] for _ in range(6)) > 0.7 * 8 * MIB
 
 
-@pytest.mark.parametrize("count, batch_bytes, config", [(32, FULL_BATCH_BYTES, ()), (32, FULL_BATCH_BYTES, LARGE_BATCHES),
-                                                        (5, 9 * MIB, LARGE_BATCHES)], ids=["default", "allowed", "large"])
+@pytest.mark.parametrize(
+    "count, batch_bytes, config",
+    [(32, FULL_BATCH_BYTES, ()), (32, FULL_BATCH_BYTES, LARGE_BATCHES), (5, 9 * MIB, LARGE_BATCHES)],
+    ids=["default", "allowed", "large"],
+)
 def test_readers_with_unread_responses_hold_up_nobody_and_stay_connected(testbed, broker, count, batch_bytes, config):
     fill(broker, "slow", count, 2, batch_bytes, config)
     fill(broker, "fast", 1, 20_000_000 // batch_bytes, batch_bytes, config)
     forget_cache(broker)
 
-    slow = [(Reader, NativeReader)[partition % 2](testbed, broker, "slow", [partition]).with_small_buffer() for partition in range(count)]
+    slow = [
+        (Reader, NativeReader)[partition % 2](testbed, broker, "slow", [partition]).with_small_buffer()
+        for partition in range(count)
+    ]
     for reader in slow:
         reader.send()
     for kind in (Reader, NativeReader):
@@ -103,7 +111,9 @@ def test_a_consumer_that_is_caught_up_does_not_wait_for_a_crowd_of_slow_ones(tes
     with wire.Client(broker.bootstrap) as client:
         client.send(wire.produce_request("live", batch_of(100_000)))
     assert live.receive()[0] > 100_000
-    assert sum(reading.reader.offsets[0] > 0 for reading in readings) < 30, "it has not waited for its place in their line"
+    assert sum(reading.reader.offsets[0] > 0 for reading in readings) < 30, (
+        "it has not waited for its place in their line"
+    )
 
     for reading in readings:
         reading.reader.bytes_per_s, reading.is_finishing = None, True
@@ -118,7 +128,9 @@ def test_a_worker_reserves_the_size_of_its_batch_and_not_the_limit_of_its_topic(
         reader.send()
 
     client = testbed.enter_context(contextlib.closing(Client(broker.bootstrap)))
-    queue = testbed.enter_context(contextlib.closing(Queue(client, client.create(config={"max.message.bytes": str(50 * MIB)}))))
+    queue = testbed.enter_context(
+        contextlib.closing(Queue(client, client.create(config={"max.message.bytes": str(50 * MIB)})))
+    )
     queue.start()
     session = queue.session()
     for size in (10, 3 * MIB):
@@ -157,7 +169,12 @@ def test_steady_readers_and_writers_stay_connected_however_slow_they_are(testbed
     fill(broker, "t", 1, 100, FULL_BATCH_BYTES)
     once_fast = Reader(testbed, broker, "t", partition_bytes=50 * MIB)
     once_fast.read_until(40)
-    readers = [Reader(testbed, broker, "t"), Reader(testbed, broker, "t").with_small_buffer(), NativeReader(testbed, broker, "t"), once_fast]
+    readers = [
+        Reader(testbed, broker, "t"),
+        Reader(testbed, broker, "t").with_small_buffer(),
+        NativeReader(testbed, broker, "t"),
+        once_fast,
+    ]
     readings = [SlowReading(reader, 15_000) for reader in readers]
     # This is what kafka-go reads from each connection if its application is slow and has many partitions.
     readings.append(SlowReading(Reader(testbed, broker, "t"), 2_000))

@@ -1,4 +1,5 @@
 """The examples, the features, the documentation and the packages of the client, and a program that depends on it."""
+
 import json
 import os
 import shutil
@@ -37,10 +38,18 @@ debug = false
 """
 # The examples in the order of their runs, each with a part of its output.
 EXAMPLES = {
-    "produce": "last: partition", "consume": "1000 records", "group": "1000 records, lag 0", "concurrent": "done: ",
+    "produce": "last: partition",
+    "consume": "1000 records",
+    "group": "1000 records, lag 0",
+    "concurrent": "done: ",
     "queue": "1000 jobs accepted",
-    "pipe": "100 records copied", "replay": " ms", "json": "2 x tea", "archive": "2 x tea", "admin": "partition 2",
-    "transform": "1102 records", "test_broker": "the record came back",
+    "pipe": "100 records copied",
+    "replay": " ms",
+    "json": "2 x tea",
+    "archive": "2 x tea",
+    "admin": "partition 2",
+    "transform": "1102 records",
+    "test_broker": "the record came back",
 }
 EXAMPLE_WITHIN_S = 120
 CRATES = ("--package", "ouzel-protocol", "--package", "ouzel-client")
@@ -62,7 +71,9 @@ def test_the_examples_run(testbed, binary, options):
 
     for name, wanted in EXAMPLES.items():
         program = Path(command.TARGET, command.directory_of(options.profile), "examples", name)
-        assert wanted in execute(program, broker.native, env={**os.environ, "OUZEL_BIN": binary}, timeout=EXAMPLE_WITHIN_S), name
+        assert wanted in execute(
+            program, broker.native, env={**os.environ, "OUZEL_BIN": binary}, timeout=EXAMPLE_WITHIN_S
+        ), name
 
 
 @pytest.fixture(scope="module")
@@ -80,8 +91,17 @@ def crate(module_testbed):
 @pytest.mark.parametrize("choice", CHOICES)
 def test_a_program_keeps_its_format_of_rkyv_and_the_client_keeps_the_golden_batches(crate, binary, choice):
     (crate / "Cargo.toml").write_text(MANIFEST.format(root=ROOT, features=choice.split()))
-    printed = execute("cargo", "run", "--quiet", *TARGET, "--", ROOT / "protocol/tests/golden",
-                      cwd=crate, env={**os.environ, "OUZEL_BIN": binary}, stderr=None)
+    printed = execute(
+        "cargo",
+        "run",
+        "--quiet",
+        *TARGET,
+        "--",
+        ROOT / "protocol/tests/golden",
+        cwd=crate,
+        env={**os.environ, "OUZEL_BIN": binary},
+        stderr=None,
+    )
     assert printed.split() == CHOICES[choice].split()
 
 
@@ -92,13 +112,27 @@ def test_the_client_has_no_warning_without_features_with_each_one_and_with_all()
 
     for choice in ("", *names, ",".join(names)):
         print(f"features: {choice or 'none'}")
-        execute("cargo", "clippy", "--quiet", "--locked", *TARGET, "--package", "ouzel-client", "--no-default-features", f"--features={choice}",
-                "--", "-D", "warnings")
+        execute(
+            "cargo",
+            "clippy",
+            "--quiet",
+            "--locked",
+            *TARGET,
+            "--package",
+            "ouzel-client",
+            "--no-default-features",
+            f"--features={choice}",
+            "--",
+            "-D",
+            "warnings",
+        )
 
 
 @pytest.mark.parametrize("flags", [(), ("--all-features",)], ids=["default", "all"])
 def test_the_documentation_has_no_warning(flags):
-    execute("env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--locked", "--no-deps", *TARGET, *CRATES, *flags)
+    execute(
+        "env", "RUSTDOCFLAGS=-D warnings", "cargo", "doc", "--quiet", "--locked", "--no-deps", *TARGET, *CRATES, *flags
+    )
 
 
 def test_the_crates_can_be_published():

@@ -1,20 +1,47 @@
 """Compares two responses, field by field."""
+
 import struct
 
 from harness import schemas, wire
 
 # Texts for people, addresses, and values that depend on a clock or on elections.
-IGNORED = {"ErrorMessage", "Documentation", "ThrottleTimeMs", "Port", "ClusterId", "TransactionStartTimeMs", "LastTimestamp",
-           "CoordinatorEpoch"}
+IGNORED = {
+    "ErrorMessage",
+    "Documentation",
+    "ThrottleTimeMs",
+    "Port",
+    "ClusterId",
+    "TransactionStartTimeMs",
+    "LastTimestamp",
+    "CoordinatorEpoch",
+}
 # The fields whose values each broker chooses, and the kind of each.
-IDS = {"TopicId": "topic", "ProducerId": "producer", "V3AndBelowProducerId": "producer", "MemberId": "member", "Leader": "member",
-       **dict.fromkeys(["MemberEpoch", "GroupEpoch", "AssignmentEpoch", "GenerationIdOrMemberEpoch"], "epoch")}
+IDS = {
+    "TopicId": "topic",
+    "ProducerId": "producer",
+    "V3AndBelowProducerId": "producer",
+    "MemberId": "member",
+    "Leader": "member",
+    **dict.fromkeys(["MemberEpoch", "GroupEpoch", "AssignmentEpoch", "GenerationIdOrMemberEpoch"], "epoch"),
+}
 NO_IDS = (schemas.NO_ID, -1, "", None)
 MEMBER_ID_REQUIRED = 79
 # The lists that are compared as maps, and their keys.
 MAPS = {"Configs": "Name", "Values": "Key"}
 # The fields by which a client finds the row of an error. It reads no other field of that row.
-ROW_KEYS = {"Name", "Topic", "TopicId", "Index", "Partition", "PartitionIndex", "GroupId", "TransactionalId", "ResourceName", "Key", "Entity"}
+ROW_KEYS = {
+    "Name",
+    "Topic",
+    "TopicId",
+    "Index",
+    "Partition",
+    "PartitionIndex",
+    "GroupId",
+    "TransactionalId",
+    "ResourceName",
+    "Key",
+    "Entity",
+}
 
 
 class Ids:
@@ -52,7 +79,10 @@ def differences(kafka, ouzel, ids, path=""):
     if isinstance(kafka, dict) and isinstance(ouzel, dict):
         names = (kafka.keys() | ouzel.keys()) - IGNORED
         if kafka.get("ErrorCode") != ouzel.get("ErrorCode"):
-            yield f"{path}.ErrorCode", *(one.get("ErrorCode", min(schemas.errors(one), default=0)) for one in (kafka, ouzel))
+            yield (
+                f"{path}.ErrorCode",
+                *(one.get("ErrorCode", min(schemas.errors(one), default=0)) for one in (kafka, ouzel)),
+            )
             return
         if kafka.get("ErrorCode"):
             names &= ROW_KEYS | ({"MemberId"} if kafka["ErrorCode"] == MEMBER_ID_REQUIRED else set())
@@ -74,7 +104,13 @@ def summary(value):
 def order(value):
     """Returns a key for sorting that has nothing that a broker chooses."""
     if isinstance(value, dict):
-        return str([order(value[name]) for name in sorted(value, key=lambda name: name not in ROW_KEYS) if name not in {*IGNORED, *IDS}])
+        return str(
+            [
+                order(value[name])
+                for name in sorted(value, key=lambda name: name not in ROW_KEYS)
+                if name not in {*IGNORED, *IDS}
+            ]
+        )
     return str(sorted(map(order, value)) if isinstance(value, list) else value)
 
 
@@ -84,6 +120,15 @@ def batches(records):
         attributes, _, _, timestamp, producer, epoch, sequence = struct.unpack_from(">hiqqqhi", data, 21)
         # A marker has the broker's time, and its value has the epoch of the coordinator.
         content = {"Marker": data[66:70]} if attributes & wire.CONTROL else {"Timestamp": timestamp, "Data": data[61:]}
-        found.append({"Index": index, "Offsets": (base, end), "Attributes": attributes, "ProducerId": producer, "ProducerEpoch": epoch,
-                      "Sequence": sequence, **content})
+        found.append(
+            {
+                "Index": index,
+                "Offsets": (base, end),
+                "Attributes": attributes,
+                "ProducerId": producer,
+                "ProducerEpoch": epoch,
+                "Sequence": sequence,
+                **content,
+            }
+        )
     return found

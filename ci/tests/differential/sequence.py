@@ -1,4 +1,5 @@
 """Seeded sequences of requests. Each request is a usual one, or has a boundary value in one field."""
+
 import contextlib
 import random
 import re
@@ -70,14 +71,22 @@ class Sequence:
     def send(self, api, version, label="", **fields):
         """Sends a request to both brokers, and notes the differences. Returns the response of Kafka."""
         fields = self.named(self.common | fields)
-        kafka, ouzel = (self.own_rows(side.request(api, version, nested(api, version, given)))
-                        for side, given in ((self.kafka, fields), (self.ouzel, self.ids.of_ouzel(fields))))
+        kafka, ouzel = (
+            self.own_rows(side.request(api, version, nested(api, version, given)))
+            for side, given in ((self.kafka, fields), (self.ouzel, self.ids.of_ouzel(fields)))
+        )
         if not self.cause:
             self.history.append(f"{api} v{version}{label}: {schemas.errors(kafka)}")
-        lines = [f"{self.cause}{api} v{version}{label}: {path[1:]} is {short(got)}, not {short(expected)}".replace(self.name, "$")
-                 for path, expected, got in compare.differences(kafka, ouzel, self.ids)]
+        lines = [
+            f"{self.cause}{api} v{version}{label}: {path[1:]} is {short(got)}, not {short(expected)}".replace(
+                self.name, "$"
+            )
+            for path, expected, got in compare.differences(kafka, ouzel, self.ids)
+        ]
         for line in lines:
-            self.found[line] = f"after {self.history}\nrequest: {fields!s:.1000}\nKafka: {kafka!s:.1000}\nouzel: {ouzel!s:.1000}"
+            self.found[line] = (
+                f"after {self.history}\nrequest: {fields!s:.1000}\nKafka: {kafka!s:.1000}\nouzel: {ouzel!s:.1000}"
+            )
 
         one_refused = not READS.fullmatch(api) and bool(schemas.errors(kafka)) != bool(schemas.errors(ouzel))
         if one_refused or any(entry.diverges for line in lines for entry in known.matching(line)):
@@ -100,7 +109,12 @@ class Sequence:
 
 def run(area, kafka, ouzel, seed):
     """Sends each boundary value of an area once. Returns each difference, as a line, with its circumstances."""
-    waiting = [(api, field, value) for api, fields in area.boundaries.items() for field, values in fields.items() for value in values]
+    waiting = [
+        (api, field, value)
+        for api, fields in area.boundaries.items()
+        for field, values in fields.items()
+        for value in values
+    ]
     random.Random(seed).shuffle(waiting)
     found = {}
     for script in area.scripts:
@@ -115,7 +129,9 @@ def run(area, kafka, ouzel, seed):
                 sequence.step(*waiting.pop())
         if not waiting:
             return found
-    raise AssertionError(f"the usual requests differ so often that {len(waiting)} boundary values were not sent: {list(found)}")
+    raise AssertionError(
+        f"the usual requests differ so often that {len(waiting)} boundary values were not sent: {list(found)}"
+    )
 
 
 @contextlib.contextmanager
@@ -144,12 +160,15 @@ def nested(api, version, flat):
             if name == flat.get("Twice"):
                 row[name] = row[name] * 2
         return row
+
     return fill(layout.schema["fields"], flat)
 
 
 def field_names(api, version):
     layout = schemas.Layout(f"{api}Request", version)
-    names = lambda fields: [name for field in layout.present(fields) for name in (field["name"], *names(field.get("fields", [])))]
+    names = lambda fields: [
+        name for field in layout.present(fields) for name in (field["name"], *names(field.get("fields", [])))
+    ]
     return names(layout.schema["fields"])
 
 

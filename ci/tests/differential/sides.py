@@ -1,4 +1,5 @@
 """The two brokers. A request to either returns only when its effects are visible, so no result depends on speed."""
+
 import os
 import time
 import uuid
@@ -29,19 +30,34 @@ KAFKA_SETTINGS = {
     "offsets.retention.check.interval.ms": 3_600_000,
     "log.initial.task.delay.ms": 3_600_000,
 }
-OUZEL_SETTINGS = {"group.initial.rebalance.delay.ms": 0, "group.consumer.session.timeout.ms": 600_000,
-                  "group.share.session.timeout.ms": 600_000}
+OUZEL_SETTINGS = {
+    "group.initial.rebalance.delay.ms": 0,
+    "group.consumer.session.timeout.ms": 600_000,
+    "group.share.session.timeout.ms": 600_000,
+}
 # Kafka's controller responds to these requests before the broker has applied the change.
-CONTROLLER_APIS = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs", "CreateAcls", "DeleteAcls",
-                   "AlterClientQuotas"}
+CONTROLLER_APIS = {
+    "CreateTopics",
+    "DeleteTopics",
+    "CreatePartitions",
+    "AlterConfigs",
+    "IncrementalAlterConfigs",
+    "CreateAcls",
+    "DeleteAcls",
+    "AlterClientQuotas",
+}
 
 
 class Side:
     def __init__(self, address, login=None):
         self.address, self.login = address, login
         self.connect()
-        self.versions = {schemas.api_names()[row["ApiKey"]]: range(row["MinVersion"], row["MaxVersion"] + 1)
-                         for row in self.send("ApiVersions", 3, {"ClientSoftwareName": "suites", "ClientSoftwareVersion": "1"})["ApiKeys"]}
+        self.versions = {
+            schemas.api_names()[row["ApiKey"]]: range(row["MinVersion"], row["MaxVersion"] + 1)
+            for row in self.send("ApiVersions", 3, {"ClientSoftwareName": "suites", "ClientSoftwareVersion": "1"})[
+                "ApiKeys"
+            ]
+        }
         for kind in (0, 1):
             self.until(is_success, "FindCoordinator", 3, Key="first", KeyType=kind)
         self.until(is_success, "OffsetFetch", 7, GroupId="first")
@@ -56,7 +72,12 @@ class Side:
     def request(self, api, version, fields):
         response = self.until(lambda found: not PASSING.intersection(schemas.errors(found)), api, version, **fields)
         if api in ("EndTxn", "InitProducerId"):
-            self.until(lambda found: not found["TransactionStates"], "ListTransactions", 0, StateFilters=["PrepareCommit", "PrepareAbort"])
+            self.until(
+                lambda found: not found["TransactionStates"],
+                "ListTransactions",
+                0,
+                StateFilters=["PrepareCommit", "PrepareAbort"],
+            )
         return response
 
     def send(self, api, version, fields):
@@ -92,14 +113,22 @@ class KafkaSide(Side):
         """Changes a quota that no sequence sees, and waits until the broker shows it."""
         rate = uuid.uuid4().int % 2**30 + 1
         entity = {"EntityType": "ip", "EntityName": "192.0.2.1", "Match": "192.0.2.1"}
-        self.client.change("AlterClientQuotas", 1, Entries=[{"Entity": [entity], "Ops": [{"Key": "connection_creation_rate", "Value": rate}]}])
-        self.until(lambda found: schemas.values(found, "Value") == [rate], "DescribeClientQuotas", 1, Components=[entity])
+        self.client.change(
+            "AlterClientQuotas",
+            1,
+            Entries=[{"Entity": [entity], "Ops": [{"Key": "connection_creation_rate", "Value": rate}]}],
+        )
+        self.until(
+            lambda found: schemas.values(found, "Value") == [rate], "DescribeClientQuotas", 1, Components=[entity]
+        )
 
 
 def start_kafka(testbed, settings=None):
     # The optimizing compiler would take more CPU than the requests.
     with mock.patch.dict(os.environ, JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1"):
-        kafka = brokers.Kafka(testbed.installed.jars(), testbed.mkdir("kafka"), settings=KAFKA_SETTINGS | (settings or {}), node_id=0)
+        kafka = brokers.Kafka(
+            testbed.installed.jars(), testbed.mkdir("kafka"), settings=KAFKA_SETTINGS | (settings or {}), node_id=0
+        )
         return KafkaSide(testbed.start(kafka).bootstrap)
 
 

@@ -1,6 +1,7 @@
 """Compares one ouzel with one Apache Kafka. The seed is fixed, so that each known difference must occur. With --seed,
 other sequences run, and only new differences count.
 """
+
 import contextlib
 import functools
 import pathlib
@@ -38,13 +39,21 @@ def unlisted(found):
 @pytest.mark.parametrize("area", areas.AREAS)
 def test_each_difference_is_listed(differences, area):
     if new := unlisted(differences(area)):
-        pytest.fail("mend these differences, or list them in known.py:\n" + "\n\n".join(map("\n".join, new.items())), pytrace=False)
+        pytest.fail(
+            "mend these differences, or list them in known.py:\n" + "\n\n".join(map("\n".join, new.items())),
+            pytrace=False,
+        )
 
 
 @only_if(lambda options: options.seed is None)
 def test_each_listed_difference_occurs(differences):
     lines = [line for area in areas.AREAS for line in differences(area)]
-    stale = [pattern for entry in known.KNOWN for pattern in entry.patterns if not any(known.matches(pattern, line) for line in lines)]
+    stale = [
+        pattern
+        for entry in known.KNOWN
+        for pattern in entry.patterns
+        if not any(known.matches(pattern, line) for line in lines)
+    ]
     assert not stale, f"remove these patterns from known.py: {stale}"
 
 
@@ -77,14 +86,27 @@ def test_a_wrong_state_behind_a_right_response_is_found(testbed, kafka):
         return send(api, version, fields)
 
     ouzel.send = commit_one_more
-    assert any(line.endswith("CommittedOffset is 8, not 7") for line in unlisted(sequence.run(Commits, kafka, ouzel, SEED)))
+    assert any(
+        line.endswith("CommittedOffset is 8, not 7") for line in unlisted(sequence.run(Commits, kafka, ouzel, SEED))
+    )
 
 
 def test_a_group_of_two_is_described_alike_throughout_its_rebalances(testbed, kafka):
     expected = descriptions_during_rebalances(kafka)
-    assert [state for state, *_ in expected] == ["CompletingRebalance", "Stable", "PreparingRebalance", "CompletingRebalance",
-                                                 "PreparingRebalance", "CompletingRebalance", "Stable", "PreparingRebalance", "Empty"]
-    assert descriptions_during_rebalances(sides.Side(testbed.ouzel(settings=sides.OUZEL_SETTINGS).bootstrap)) == expected
+    assert [state for state, *_ in expected] == [
+        "CompletingRebalance",
+        "Stable",
+        "PreparingRebalance",
+        "CompletingRebalance",
+        "PreparingRebalance",
+        "CompletingRebalance",
+        "Stable",
+        "PreparingRebalance",
+        "Empty",
+    ]
+    assert (
+        descriptions_during_rebalances(sides.Side(testbed.ouzel(settings=sides.OUZEL_SETTINGS).bootstrap)) == expected
+    )
 
 
 def descriptions_during_rebalances(side):
@@ -93,8 +115,13 @@ def descriptions_during_rebalances(side):
 
     def join(name):
         """Sends a join without waiting for its response, which may have to wait for the other member."""
-        fields = {**group, "SessionTimeoutMs": 600_000, "RebalanceTimeoutMs": 600_000, "ProtocolType": "connect",
-                  "Protocols": [{"Name": "default", "Metadata": name}]}
+        fields = {
+            **group,
+            "SessionTimeoutMs": 600_000,
+            "RebalanceTimeoutMs": 600_000,
+            "ProtocolType": "connect",
+            "Protocols": [{"Name": "default", "Metadata": name}],
+        }
         if name not in members:
             members[name] = side.request("JoinGroup", 5, fields)["MemberId"]
         message = schemas.request("JoinGroup", 5, {**fields, "MemberId": members[name]})
@@ -102,23 +129,39 @@ def descriptions_during_rebalances(side):
 
     def sync(generation):
         rows = [{"MemberId": member, "Assignment": b"%b %d" % (name, generation)} for name, member in members.items()]
-        side.client.change("SyncGroup", 3, **group, MemberId=members[b"first"], GenerationId=generation, Assignments=rows)
+        side.client.change(
+            "SyncGroup", 3, **group, MemberId=members[b"first"], GenerationId=generation, Assignments=rows
+        )
 
     def leave(name):
         side.client.change("LeaveGroup", 2, **group, MemberId=members.pop(name))
 
     def describe(state):
-        [found] = side.until(lambda found: found["Groups"][0]["GroupState"] == state, "DescribeGroups", 5, Groups=[group["GroupId"]])["Groups"]
+        [found] = side.until(
+            lambda found: found["Groups"][0]["GroupState"] == state, "DescribeGroups", 5, Groups=[group["GroupId"]]
+        )["Groups"]
         shown = {row["MemberId"]: (row["MemberMetadata"], row["MemberAssignment"]) for row in found["Members"]}
-        descriptions.append((state, found["ProtocolType"], found["ProtocolData"], {name: shown[member] for name, member in members.items()}))
+        descriptions.append(
+            (
+                state,
+                found["ProtocolType"],
+                found["ProtocolData"],
+                {name: shown[member] for name, member in members.items()},
+            )
+        )
 
     with contextlib.ExitStack() as connections:
         for step, argument, state in [
-                (join, b"first", "CompletingRebalance"), (sync, 1, "Stable"),
-                (join, b"second", "PreparingRebalance"), (join, b"first", "CompletingRebalance"),
-                # This interrupts the rebalance before the leader has synced.
-                (leave, b"second", "PreparingRebalance"), (join, b"first", "CompletingRebalance"), (sync, 3, "Stable"),
-                (join, b"third", "PreparingRebalance")]:
+            (join, b"first", "CompletingRebalance"),
+            (sync, 1, "Stable"),
+            (join, b"second", "PreparingRebalance"),
+            (join, b"first", "CompletingRebalance"),
+            # This interrupts the rebalance before the leader has synced.
+            (leave, b"second", "PreparingRebalance"),
+            (join, b"first", "CompletingRebalance"),
+            (sync, 3, "Stable"),
+            (join, b"third", "PreparingRebalance"),
+        ]:
             step(argument)
             describe(state)
         leave(b"third")
@@ -127,13 +170,18 @@ def descriptions_during_rebalances(side):
     return descriptions
 
 
-@pytest.mark.parametrize("settings", [{}, {"log.retention.hours": 72, "log.retention.minutes": 90, "log.roll.hours": 168, "log.roll.jitter.hours": 1}])
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"log.retention.hours": 72, "log.retention.minutes": 90, "log.roll.hours": 168, "log.roll.jitter.hours": 1}],
+)
 def test_times_in_hours_and_minutes_are_described_alike(testbed, kafka, tmp_path, settings):
     keys = ["log.retention.hours", "log.retention.minutes", "log.roll.hours", "log.roll.jitter.hours"]
     broker = {"ResourceType": 4, "ResourceName": "0"}
 
     def outcomes(side):
-        described = side.request("DescribeConfigs", 4, {"Resources": [{**broker, "ConfigurationKeys": keys}], "IncludeSynonyms": True})
+        described = side.request(
+            "DescribeConfigs", 4, {"Resources": [{**broker, "ConfigurationKeys": keys}], "IncludeSynonyms": True}
+        )
         rows = {row["Name"]: row | {"Documentation": None} for row in described["Results"][0]["Configs"]}
         changes = [{"Resources": [{**broker, "Configs": [{"Name": key, "Value": "5"}]}]} for key in keys]
         return rows, [schemas.errors(side.request("IncrementalAlterConfigs", 1, change)) for change in changes]
@@ -149,6 +197,7 @@ def test_a_failing_batch_returns_in_the_same_parts(testbed, kafka, attempts):
     def deliveries(address):
         session = new_session(address, {queues.ATTEMPTS: attempts})
         return [session.settle(queues.jobs_of(session.delivery()), queues.RELEASE) for _ in range(attempts)]
+
     assert deliveries(testbed.ouzel().bootstrap) == deliveries(kafka.address)
 
 
@@ -157,6 +206,7 @@ def test_a_disabled_renewal_gets_the_same_error(testbed, kafka):
         session = new_session(address, {queues.RENEWS: "false"})
         session.take()
         return session.acknowledge((0, 0, queues.RENEW), IsRenewAck=True)
+
     assert error(testbed.ouzel().bootstrap) == error(kafka.address) != 0
 
 
@@ -169,8 +219,18 @@ def new_session(address, settings):
 
 
 def test_kafka_has_the_defaults_that_the_page_implies(kafka):
-    expected = {"log.flush.interval.messages": str(areas.LONG_MAX), "log.flush.interval.ms": None, "min.insync.replicas": "1",
-                "unclean.leader.election.enable": "false", "replica.selector.class": None, "connections.max.reauth.ms": "0",
-                "group.share.max.share.sessions": "2000"}
-    response = kafka.request("DescribeConfigs", 4, {"Resources": [{"ResourceType": 4, "ResourceName": "0", "ConfigurationKeys": list(expected)}]})
+    expected = {
+        "log.flush.interval.messages": str(areas.LONG_MAX),
+        "log.flush.interval.ms": None,
+        "min.insync.replicas": "1",
+        "unclean.leader.election.enable": "false",
+        "replica.selector.class": None,
+        "connections.max.reauth.ms": "0",
+        "group.share.max.share.sessions": "2000",
+    }
+    response = kafka.request(
+        "DescribeConfigs",
+        4,
+        {"Resources": [{"ResourceType": 4, "ResourceName": "0", "ConfigurationKeys": list(expected)}]},
+    )
     assert dict(zip(schemas.values(response, "Name"), schemas.values(response, "Value"))) == expected

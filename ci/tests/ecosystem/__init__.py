@@ -2,6 +2,7 @@
 
 `--broker kafka` checks the tests themselves, against one node of Apache Kafka.
 """
+
 import pytest
 
 pytest.register_assert_rewrite("tests.ecosystem.migration_guide")

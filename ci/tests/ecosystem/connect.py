@@ -1,4 +1,5 @@
 """A worker of Kafka Connect in distributed mode."""
+
 import json
 import os
 import urllib.error
@@ -12,8 +13,10 @@ from . import packages
 
 INTERNAL = {"config": "connect-configs", "offset": "connect-offsets", "status": "connect-status"}
 
-SERVICES = (("org.apache.kafka.connect.source.SourceConnector", "FileLines$Source"),
-            ("org.apache.kafka.connect.sink.SinkConnector", "FileLines$Sink"))
+SERVICES = (
+    ("org.apache.kafka.connect.source.SourceConnector", "FileLines$Source"),
+    ("org.apache.kafka.connect.sink.SinkConnector", "FileLines$Sink"),
+)
 
 
 class Worker:
@@ -21,24 +24,39 @@ class Worker:
 
     def __init__(self, kafka, testbed, plugins=(), name="connect", settings=None):
         self.rest = f"http://127.0.0.1:{brokers.free_ports()}"
-        classes = testbed.installed.classes("ecosystem/file-lines", packages.path("FileLines.java"), *packages.KAFKA, services=SERVICES)
+        classes = testbed.installed.classes(
+            "ecosystem/file-lines", packages.path("FileLines.java"), *packages.KAFKA, services=SERVICES
+        )
         config = os.path.join(testbed.directory, f"{name}.properties")
         with open(config, "w") as file:
-            file.writelines(f"{setting}={value}\n" for setting, value in {
-                "bootstrap.servers": kafka.bootstrap, "group.id": "connect", "listeners": self.rest, "plugin.path": ",".join([os.path.dirname(classes), *plugins]),
-                # Scanning all classes takes 10 s.
-                "plugin.discovery": "service_load",
-                "key.converter": "org.apache.kafka.connect.storage.StringConverter",
-                "value.converter": "org.apache.kafka.connect.storage.StringConverter",
-                **{f"{kind}.storage.topic": topic for kind, topic in INTERNAL.items()},
-                **{f"{kind}.storage.replication.factor": kafka.replicas for kind in INTERNAL},
-                "offset.flush.interval.ms": 500,
-                # A killed worker and the consumers of its sinks leave their groups soon.
-                "session.timeout.ms": 6000, "consumer.session.timeout.ms": 6000,
-                # Another worker takes over its tasks at once.
-                "scheduled.rebalance.max.delay.ms": 0, **(settings or {})}.items())
-        self.program = Jvm("org.apache.kafka.connect.cli.ConnectDistributed", os.path.join(testbed.installed.jars(*packages.KAFKA), "*"),
-                           os.path.join(testbed.directory, f"{name}.log"), [config])
+            file.writelines(
+                f"{setting}={value}\n"
+                for setting, value in {
+                    "bootstrap.servers": kafka.bootstrap,
+                    "group.id": "connect",
+                    "listeners": self.rest,
+                    "plugin.path": ",".join([os.path.dirname(classes), *plugins]),
+                    # Scanning all classes takes 10 s.
+                    "plugin.discovery": "service_load",
+                    "key.converter": "org.apache.kafka.connect.storage.StringConverter",
+                    "value.converter": "org.apache.kafka.connect.storage.StringConverter",
+                    **{f"{kind}.storage.topic": topic for kind, topic in INTERNAL.items()},
+                    **{f"{kind}.storage.replication.factor": kafka.replicas for kind in INTERNAL},
+                    "offset.flush.interval.ms": 500,
+                    # A killed worker and the consumers of its sinks leave their groups soon.
+                    "session.timeout.ms": 6000,
+                    "consumer.session.timeout.ms": 6000,
+                    # Another worker takes over its tasks at once.
+                    "scheduled.rebalance.max.delay.ms": 0,
+                    **(settings or {}),
+                }.items()
+            )
+        self.program = Jvm(
+            "org.apache.kafka.connect.cli.ConnectDistributed",
+            os.path.join(testbed.installed.jars(*packages.KAFKA), "*"),
+            os.path.join(testbed.directory, f"{name}.log"),
+            [config],
+        )
         testbed.callback(self.program.kill)
 
     def start(self):
@@ -46,8 +64,12 @@ class Worker:
 
     def ask(self, path, method="GET", body=None):
         """Returns the response of the REST interface; None after an error."""
-        request = urllib.request.Request(self.rest + path, method=method, data=None if body is None else json.dumps(body).encode(),
-                                 headers={"Content-Type": "application/json"})
+        request = urllib.request.Request(
+            self.rest + path,
+            method=method,
+            data=None if body is None else json.dumps(body).encode(),
+            headers={"Content-Type": "application/json"},
+        )
         try:
             with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
                 return json.loads(response.read() or "{}")
@@ -64,8 +86,10 @@ class Worker:
     def states(self):
         """Returns the states of each connector and its tasks."""
         found = {name: connector["status"] for name, connector in (self.ask("/connectors?expand=status") or {}).items()}
-        return {name: {status["connector"]["state"], *([task["state"] for task in status["tasks"]] or ["no task"])}
-                for name, status in found.items()}
+        return {
+            name: {status["connector"]["state"], *([task["state"] for task in status["tasks"]] or ["no task"])}
+            for name, status in found.items()
+        }
 
     def change(self, name, change, method="PUT"):
         """Returns whether the worker accepts the change. It refuses all changes during a rebalance."""

@@ -1,6 +1,7 @@
 """The steps of docs/guides/migration.md: MirrorMaker 2 moves topics and groups from a secured Apache Kafka into three secured
 nodes, with the shipped file, and `ouzel migration check` proves the result.
 """
+
 import os
 import subprocess
 import time
@@ -30,12 +31,16 @@ def follow(move, plain):
     status, report = move.check()
     missing = [finding["topic"] for finding in report["findings"] if finding["kind"] == "topic"]
     assert (status, missing) == (1, [TOPIC, PAYMENTS, COMPACTED]), "before the copy, the check misses each topic"
-    done = move.deployment.ouzel("migration", "check", "--source-profile", "mirror", "--bootstrap", plain.bootstrap, "--watch", "0s")
+    done = move.deployment.ouzel(
+        "migration", "check", "--source-profile", "mirror", "--bootstrap", plain.bootstrap, "--watch", "0s"
+    )
     assert "ouzel is running without a token" in done.stdout, "a target without security is a finding"
     plain.create(TOPIC)
 
     copy(move, orders)
-    done = move.deployment.ouzel("migration", "check", "--source", plain.bootstrap, "--bootstrap", move.source.bootstrap, "--watch", "0s")
+    done = move.deployment.ouzel(
+        "migration", "check", "--source", plain.bootstrap, "--bootstrap", move.source.bootstrap, "--watch", "0s"
+    )
     assert done.returncode == 1 and "is not ouzel" in done.stderr, "swapped addresses are refused"
     check_and_mend(move)
 
@@ -63,9 +68,26 @@ def fill(move):
     source.commit(AUDIT, PAYMENTS, 0, 2 * TRANSACTION_RECORDS + 30, "")
     move.add_user(USER)
     add_acl(source, USER, "READ", "TOPIC", TOPIC)
-    subprocess.run(["java", "-Xmx256M", "-XX:TieredStopAtLevel=1", "-cp", os.path.join(move.deployment.installed.jars(), "*"),
-                    "org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", source.bootstrap, "--alter", "--user", USER,
-                    "--add-config", "producer_byte_rate=1048576"], capture_output=True, timeout=120, check=True)
+    subprocess.run(
+        [
+            "java",
+            "-Xmx256M",
+            "-XX:TieredStopAtLevel=1",
+            "-cp",
+            os.path.join(move.deployment.installed.jars(), "*"),
+            "org.apache.kafka.tools.ConfigCommand",
+            "--bootstrap-server",
+            source.bootstrap,
+            "--alter",
+            "--user",
+            USER,
+            "--add-config",
+            "producer_byte_rate=1048576",
+        ],
+        capture_output=True,
+        timeout=120,
+        check=True,
+    )
     return orders
 
 
@@ -74,15 +96,24 @@ def copy(move, orders):
     source, target, topics = move.source, move.target, move.source.topics()
     text = install.contents(os.path.join(SHIPPED, "mirror.properties")).replace("kafka.example:9092", move.secure_port)
     exported = move.cluster.run("profile", "export", "--for", "java")
-    text += move.mirror_login() + subprocess.run(PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
+    text += (
+        move.mirror_login()
+        + subprocess.run(PREFIX, input=exported, stdout=subprocess.PIPE, text=True, check=True).stdout
+    )
     maker = mirror.MirrorMaker(text, move.deployment.installed.jars(*mirror.JARS), move.deployment.directory)
 
     def copied():
-        return until(True, lambda: TOPIC in target.topics() and target.read_partitions(TOPIC) == orders.records, every_s=1)
+        return until(
+            True, lambda: TOPIC in target.topics() and target.read_partitions(TOPIC) == orders.records, every_s=1
+        )
 
     def lacking():
         """Returns the findings that the fourth step of the guide waits for."""
-        return [finding for finding in move.verdict(*WITHOUT_AUDIT)[1] if finding.startswith(("topic", "records", "position", "activity"))]
+        return [
+            finding
+            for finding in move.verdict(*WITHOUT_AUDIT)[1]
+            if finding.startswith(("topic", "records", "position", "activity"))
+        ]
 
     maker.program.start()
     try:
@@ -92,7 +123,9 @@ def copy(move, orders):
         source.read_as(GROUP, TOPIC)
         assert until([], lacking, every_s=1) == [], "the check sees the last records and positions arrive"
         assert copied(), "a stock client reads the same records"
-        assert until(0, lambda: target.lag(GROUP, [TOPIC]), every_s=1) == 0, "the group has read all at Kafka, and its lag at ouzel falls to 0"
+        assert until(0, lambda: target.lag(GROUP, [TOPIC]), every_s=1) == 0, (
+            "the group has read all at Kafka, and its lag at ouzel falls to 0"
+        )
         assert target.read(COMPACTED) == PRICES, "the compacted topic has all its keys"
         assert target.range(PAYMENTS) == (0, PAID), "the committed transactions have arrived, at other offsets"
         assert maker.errors() == [], "MirrorMaker logs no error"
@@ -104,12 +137,18 @@ def copy(move, orders):
 def check_and_mend(move):
     """Runs the fifth step of the guide."""
     retention = f"setting: retention.ms is {RETENTION_MS} on Kafka (broker default) and -1 on ouzel"
-    access = [f"access: ouzel is missing the ACL: allow User:{USER} read on topic {TOPIC}",
-              f"access: ouzel is missing the quota producer_byte_rate=1048576 of user {USER}",
-              f"access: ouzel is missing the user {USER} with SCRAM-SHA-512"]
-    assert move.verdict(*WITHOUT_AUDIT) == (1, [retention] * 2 + access), "the check finds what MirrorMaker does not copy"
+    access = [
+        f"access: ouzel is missing the ACL: allow User:{USER} read on topic {TOPIC}",
+        f"access: ouzel is missing the quota producer_byte_rate=1048576 of user {USER}",
+        f"access: ouzel is missing the user {USER} with SCRAM-SHA-512",
+    ]
+    assert move.verdict(*WITHOUT_AUDIT) == (1, [retention] * 2 + access), (
+        "the check finds what MirrorMaker does not copy"
+    )
     move.cluster.run("cluster", "config", f"log.retention.ms={RETENTION_MS}")
-    assert until((1, access), lambda: move.verdict(*WITHOUT_AUDIT), 10) == (1, access), "differences in access alone fail the check"
+    assert until((1, access), lambda: move.verdict(*WITHOUT_AUDIT), 10) == (1, access), (
+        "differences in access alone fail the check"
+    )
     move.mend()
     assert move.verdict("--accept", "access") == (0, []), "these differences can be accepted"
     move.deployment.create_user(move.cluster, USER)

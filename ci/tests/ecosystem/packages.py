@@ -1,4 +1,5 @@
 """The tools of Kafka's ecosystem at pinned versions: their directories in the cache, and their packages."""
+
 import os
 
 from harness import install
@@ -7,10 +8,22 @@ FLINK_VERSION = "2.2.0"
 # Writes the tools' logs to stderr.
 LOGGER = "org.slf4j:slf4j-simple:1.7.36"
 
-KAFKA = ("ecosystem/kafka", (f"org.apache.kafka:kafka-streams:{install.KAFKA}", f"org.apache.kafka:connect-runtime:{install.KAFKA}", LOGGER))
+KAFKA = (
+    "ecosystem/kafka",
+    (f"org.apache.kafka:kafka-streams:{install.KAFKA}", f"org.apache.kafka:connect-runtime:{install.KAFKA}", LOGGER),
+)
 POSTGRES_CONNECTOR = ("ecosystem/debezium", ("io.debezium:debezium-connector-postgres:3.7.1.Final",))
-FLINK = ("ecosystem/flink", (*(f"org.apache.flink:{name}:{FLINK_VERSION}" for name in ("flink-clients", "flink-streaming-java", "flink-connector-base")),
-                             "org.apache.flink:flink-connector-kafka:5.0.0-2.2", LOGGER))
+FLINK = (
+    "ecosystem/flink",
+    (
+        *(
+            f"org.apache.flink:{name}:{FLINK_VERSION}"
+            for name in ("flink-clients", "flink-streaming-java", "flink-connector-base")
+        ),
+        "org.apache.flink:flink-connector-kafka:5.0.0-2.2",
+        LOGGER,
+    ),
+)
 # Flink's own start script opens these packages.
 FLINK_FLAGS = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.lang", "java.util")]
 # The registry's distribution. It needs a newer Java than Debian 12 has, which comes from conda-forge.
@@ -24,7 +37,10 @@ TERRAFORM_PROVIDER = ("ecosystem/terraform-provider", "github.com/Mongey/terrafo
 FAUST = ("ecosystem/faust", ("faust-streaming==0.15.3", "aiokafka==0.14.0", "rocksdict==0.3.29"))
 QUIX = ("ecosystem/quix", ("quixstreams==3.28.1", "confluent-kafka==2.12.2", "rocksdict==0.3.29"))
 # From PyPI: the serializers, and the compiler of Protobuf.
-SERIALIZERS = ("ecosystem/serializers", ("confluent-kafka[avro,protobuf]==2.16.1", "fastavro==1.14.0", "protobuf==7.37.1", "grpcio-tools==1.86.1"))
+SERIALIZERS = (
+    "ecosystem/serializers",
+    ("confluent-kafka[avro,protobuf]==2.16.1", "fastavro==1.14.0", "protobuf==7.37.1", "grpcio-tools==1.86.1"),
+)
 
 
 def path(*parts):

@@ -1,4 +1,5 @@
 """A PostgreSQL server of its own, with logical decoding, on a free port."""
+
 import glob
 import os
 import shutil
@@ -32,11 +33,45 @@ class Postgres(Child):
     def start(self):
         data = os.path.join(self.directory, "data")
         with open(self.log, "ab") as log:
-            subprocess.run([self.program("initdb"), "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"],
-                           check=True, stdout=log, stderr=log, cwd=self.directory, **self.user)
-            self.process = subprocess.Popen([self.program("postgres"), "-D", data, "-p", str(self.port), "-c", "listen_addresses=127.0.0.1",
-                                             "-c", "unix_socket_directories=", "-c", "wal_level=logical"],
-                                            stdout=log, stderr=log, cwd=self.directory, **self.user)
+            subprocess.run(
+                [
+                    self.program("initdb"),
+                    "-D",
+                    data,
+                    "-U",
+                    "postgres",
+                    "-A",
+                    "trust",
+                    "-E",
+                    "UTF8",
+                    "--locale=C",
+                    "--no-sync",
+                ],
+                check=True,
+                stdout=log,
+                stderr=log,
+                cwd=self.directory,
+                **self.user,
+            )
+            self.process = subprocess.Popen(
+                [
+                    self.program("postgres"),
+                    "-D",
+                    data,
+                    "-p",
+                    str(self.port),
+                    "-c",
+                    "listen_addresses=127.0.0.1",
+                    "-c",
+                    "unix_socket_directories=",
+                    "-c",
+                    "wal_level=logical",
+                ],
+                stdout=log,
+                stderr=log,
+                cwd=self.directory,
+                **self.user,
+            )
         end = time.monotonic() + READY_WITHIN_S
         while subprocess.run([self.program("pg_isready"), "-q", "-h", "127.0.0.1", "-p", str(self.port)]).returncode:
             if time.monotonic() > end or self.process.poll() is not None:
@@ -49,8 +84,22 @@ class Postgres(Child):
     def run(self, *statements):
         """Runs each statement in a transaction of its own."""
         for statement in statements:
-            subprocess.run([self.program("psql"), "-q", "-h", "127.0.0.1", "-p", str(self.port), "-U", "postgres", "-c", statement],
-                           check=True, stdout=subprocess.DEVNULL)
+            subprocess.run(
+                [
+                    self.program("psql"),
+                    "-q",
+                    "-h",
+                    "127.0.0.1",
+                    "-p",
+                    str(self.port),
+                    "-U",
+                    "postgres",
+                    "-c",
+                    statement,
+                ],
+                check=True,
+                stdout=subprocess.DEVNULL,
+            )
 
     def stop(self):
         super().stop()

@@ -1,4 +1,5 @@
 """Kafka Connect in distributed mode: lines go from a file to a topic and to another file."""
+
 import collections
 import os
 
@@ -16,7 +17,11 @@ TOPIC = "lines"
 
 class Files:
     def __init__(self, directory):
-        self.source, self.sink, self.lines = os.path.join(directory, "source.txt"), os.path.join(directory, "sink.txt"), 0
+        self.source, self.sink, self.lines = (
+            os.path.join(directory, "source.txt"),
+            os.path.join(directory, "sink.txt"),
+            0,
+        )
 
     def append(self, count):
         with open(self.source, "a") as file:
@@ -47,13 +52,23 @@ def test_connect_loses_no_line_when_a_worker_or_the_broker_is_killed(testbed, ka
     assert worker.ready(), "a worker starts"
     policies = {kafka.config(topic, "cleanup.policy") for topic in INTERNAL.values()}
     assert policies == {"compact"}, "Connect's internal topics are compacted"
-    assert worker.configure("source", **{
-        "connector.class": "FileLines$Source", "file": files.source, "topic": TOPIC,
-        "topic.creation.default.partitions": "3", "topic.creation.default.replication.factor": "1"}), "a source is configured"
-    assert worker.configure("sink", **{
-        "connector.class": "FileLines$Sink", "file": files.sink, "topics": TOPIC, "tasks.max": "2"}), "a sink is configured"
+    assert worker.configure(
+        "source",
+        **{
+            "connector.class": "FileLines$Source",
+            "file": files.source,
+            "topic": TOPIC,
+            "topic.creation.default.partitions": "3",
+            "topic.creation.default.replication.factor": "1",
+        },
+    ), "a source is configured"
+    assert worker.configure(
+        "sink", **{"connector.class": "FileLines$Sink", "file": files.sink, "topics": TOPIC, "tasks.max": "2"}
+    ), "a sink is configured"
     assert until(0, files.missing) == 0, "all lines go through the topic to the other file"
-    assert until([{"lines": LINES}], lambda: worker.offsets("source")) == [{"lines": LINES}], "the source's offset is stored"
+    assert until([{"lines": LINES}], lambda: worker.offsets("source")) == [{"lines": LINES}], (
+        "the source's offset is stored"
+    )
     assert until(0, lambda: kafka.lag("connect-sink", [TOPIC])) == 0, "the sink's offsets are committed"
 
     worker.program.kill()

@@ -1,4 +1,5 @@
 """Faust and Quix Streams count words in a state store, which they restore from its changelog."""
+
 import collections
 import os
 import shutil
@@ -24,8 +25,19 @@ class Application:
 
     def __init__(self, kafka, interpreter, script, directory, arguments=()):
         self.kafka, self.produced, self.state = kafka, collections.Counter(), os.path.join(directory, "state")
-        self.program = Program([interpreter, packages.path("applications", script), kafka.bootstrap, GROUP, self.state,
-                                INPUT, OUTPUT, *arguments], os.path.join(directory, "application.log"))
+        self.program = Program(
+            [
+                interpreter,
+                packages.path("applications", script),
+                kafka.bootstrap,
+                GROUP,
+                self.state,
+                INPUT,
+                OUTPUT,
+                *arguments,
+            ],
+            os.path.join(directory, "application.log"),
+        )
 
     def produce(self):
         """Produces every word several times. Returns the errors."""
@@ -72,7 +84,9 @@ class Faust(Application):
 
 def test_faust_restores_its_counts(testbed, kafka):
     # Faust needs to know the number of partitions before it creates the changelog.
-    application = Faust(kafka, testbed.installed.python(*packages.FAUST), "faust_counts.py", testbed.directory, [str(PARTITIONS)])
+    application = Faust(
+        kafka, testbed.installed.python(*packages.FAUST), "faust_counts.py", testbed.directory, [str(PARTITIONS)]
+    )
     check_counts(testbed, application, f"{GROUP}-table-changelog")
 
 

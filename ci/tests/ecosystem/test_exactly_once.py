@@ -1,6 +1,7 @@
 """Tests of applications that promise exactly once. The input keeps growing, while the application, a
 leader and all nodes are killed with -9. A `read_committed` consumer must get each result once.
 """
+
 import collections
 import contextlib
 import glob
@@ -45,8 +46,12 @@ class Application:
 
     def feed(self, numbers):
         for number in numbers:
-            self.producer.produce(INPUT, self.input(number), str(number % 100),
-                                  on_delivery=lambda error, _: error and self.errors.append(error.name()))
+            self.producer.produce(
+                INPUT,
+                self.input(number),
+                str(number % 100),
+                on_delivery=lambda error, _: error and self.errors.append(error.name()),
+            )
         self.producer.poll(0)
 
     def flush(self):
@@ -70,8 +75,12 @@ class Counts(Application):
 
     def __init__(self, kafka, classes, directory):
         super().__init__(kafka)
-        self.program = Jvm("StreamsCounts", classes, os.path.join(directory, "streams.log"), [
-            kafka.bootstrap, "counts", os.path.join(directory, "streams-state"), INPUT, OUTPUT])
+        self.program = Jvm(
+            "StreamsCounts",
+            classes,
+            os.path.join(directory, "streams.log"),
+            [kafka.bootstrap, "counts", os.path.join(directory, "streams-state"), INPUT, OUTPUT],
+        )
 
     def input(self, number):
         return f"page-{number % PAGES}"
@@ -87,9 +96,14 @@ class Job(Application):
     def __init__(self, kafka, classes, directory):
         super().__init__(kafka)
         self.checkpoints = os.path.join(directory, "checkpoints")
-        self.program = Jvm("FlinkCopy", classes, os.path.join(directory, "flink.log"),
-                           [kafka.bootstrap, INPUT, OUTPUT, self.checkpoints, "exactly-once"],
-                           heap="512M", flags=packages.FLINK_FLAGS)
+        self.program = Jvm(
+            "FlinkCopy",
+            classes,
+            os.path.join(directory, "flink.log"),
+            [kafka.bootstrap, INPUT, OUTPUT, self.checkpoints, "exactly-once"],
+            heap="512M",
+            flags=packages.FLINK_FLAGS,
+        )
         self.first_command = self.program.command
 
     def start(self):
@@ -124,17 +138,32 @@ class Source(Application):
     def __init__(self, kafka, testbed):
         super().__init__(kafka)
         self.worker = connect.Worker(kafka, testbed, settings={"exactly.once.source.support": "enabled"})
-        self.program, self.file, self.is_configured = self.worker.program, os.path.join(testbed.directory, "source.txt"), False
+        self.program, self.file, self.is_configured = (
+            self.worker.program,
+            os.path.join(testbed.directory, "source.txt"),
+            False,
+        )
         self.feed([])
 
     def start(self):
         self.worker.start()
         # A worker that starts again finds the configuration in its topic.
-        self.is_configured = self.is_configured or self.worker.ready() and self.worker.configure("source", **{
-            "connector.class": "FileLines$Source", "file": self.file, "topic": OUTPUT,
-            "exactly.once.support": "required", "transaction.boundary": "interval",
-            # The producer changes the partition after this many bytes, so a transaction spans all partitions.
-            "producer.override.batch.size": "256"})
+        self.is_configured = (
+            self.is_configured
+            or self.worker.ready()
+            and self.worker.configure(
+                "source",
+                **{
+                    "connector.class": "FileLines$Source",
+                    "file": self.file,
+                    "topic": OUTPUT,
+                    "exactly.once.support": "required",
+                    "transaction.boundary": "interval",
+                    # The producer changes the partition after this many bytes, so a transaction spans all partitions.
+                    "producer.override.batch.size": "256",
+                },
+            )
+        )
         if not self.is_configured:
             raise RuntimeError(f"the worker does not accept the source; its log: {self.program.log}")
 
@@ -247,8 +276,12 @@ def check_exactly_once(testbed, application):
     application.start()
     assert reader.passes(0), "the first results are committed"
 
-    for name, fault in [("the application", kill_application), ("a leader", kill_leader), ("all nodes", kill_nodes),
-                        *application.more_faults()]:
+    for name, fault in [
+        ("the application", kill_application),
+        ("a leader", kill_leader),
+        ("all nodes", kill_nodes),
+        *application.more_faults(),
+    ]:
         is_paused = until(True, lambda: reader.count() > 0 and pause_in_transaction(application), every_s=0.5)
         assert is_paused, "a transaction is open"
         fault(application)
@@ -286,10 +319,14 @@ def resume(application):
 
 def is_open(kafka):
     """Returns whether a last stable offset of the output is below its high watermark, or None after an error."""
+
     def ends(level):
         with contextlib.closing(kafka.consumer(**{"isolation.level": level})) as consumer:
-            return [consumer.get_watermark_offsets(confluent_kafka.TopicPartition(OUTPUT, partition), WITHIN_S)[1]
-                    for partition in range(PARTITIONS)]
+            return [
+                consumer.get_watermark_offsets(confluent_kafka.TopicPartition(OUTPUT, partition), WITHIN_S)[1]
+                for partition in range(PARTITIONS)
+            ]
+
     try:
         return ends("read_committed") != ends("read_uncommitted")
     except confluent_kafka.KafkaException:

@@ -1,4 +1,5 @@
 """Apache Flink: a job copies a topic to another one."""
+
 import os
 
 import pytest
@@ -23,10 +24,14 @@ class Numbers:
     def produce(self, count, partitions):
         numbers = range(self.next, self.next + count)
         self.next += count
-        return self.kafka.produce(INPUT, [{"value": str(number), "partition": number % partitions} for number in numbers])
+        return self.kafka.produce(
+            INPUT, [{"value": str(number), "partition": number % partitions} for number in numbers]
+        )
 
     def missing(self):
-        return len({str(number).encode() for number in range(self.next)} - {value for _, value in self.kafka.read(OUTPUT)})
+        return len(
+            {str(number).encode() for number in range(self.next)} - {value for _, value in self.kafka.read(OUTPUT)}
+        )
 
 
 def test_flink_copies_each_record_when_the_job_or_the_broker_is_killed(testbed, kafka):
@@ -34,8 +39,14 @@ def test_flink_copies_each_record_when_the_job_or_the_broker_is_killed(testbed, 
     kafka.create(INPUT, 2)
     kafka.create(OUTPUT, 2)
     numbers = Numbers(kafka)
-    program = Jvm("FlinkCopy", classes, os.path.join(testbed.directory, "flink.log"),
-                  [kafka.bootstrap, INPUT, OUTPUT, os.path.join(testbed.directory, "checkpoints")], heap="512M", flags=packages.FLINK_FLAGS)
+    program = Jvm(
+        "FlinkCopy",
+        classes,
+        os.path.join(testbed.directory, "flink.log"),
+        [kafka.bootstrap, INPUT, OUTPUT, os.path.join(testbed.directory, "checkpoints")],
+        heap="512M",
+        flags=packages.FLINK_FLAGS,
+    )
     testbed.start(program)
 
     assert numbers.produce(RECORDS, 2) == []

@@ -1,4 +1,5 @@
 """MirrorMaker 2: each of two clusters, A and B, has copies of the other one's topics."""
+
 import re
 
 import pytest
@@ -15,36 +16,70 @@ pytestmark = pytest.mark.full
 REPEATED_MAX = 100
 
 SETTINGS = {
-    "clusters": "A,B", "A->B.enabled": "true", "B->A.enabled": "true",
+    "clusters": "A,B",
+    "A->B.enabled": "true",
+    "B->A.enabled": "true",
     "sync.group.offsets.enabled": "true",
-    **{f"{task}.interval.seconds": 1 for task in ("refresh.topics", "refresh.groups", "sync.topic.configs", "sync.group.offsets",
-                                                  "emit.checkpoints", "emit.heartbeats")},
+    **{
+        f"{task}.interval.seconds": 1
+        for task in (
+            "refresh.topics",
+            "refresh.groups",
+            "sync.topic.configs",
+            "sync.group.offsets",
+            "emit.checkpoints",
+            "emit.heartbeats",
+        )
+    },
     "replication.factor": 1,
-    **{f"{topic}.replication.factor": 1 for topic in ("checkpoints.topic", "heartbeats.topic", "offset-syncs.topic",
-                                                      "config.storage", "offset.storage", "status.storage")},
+    **{
+        f"{topic}.replication.factor": 1
+        for topic in (
+            "checkpoints.topic",
+            "heartbeats.topic",
+            "offset-syncs.topic",
+            "config.storage",
+            "offset.storage",
+            "status.storage",
+        )
+    },
     # Scanning all classes takes 10 s.
-    "plugin.discovery": "service_load"}
+    "plugin.discovery": "service_load",
+}
 
 # Settings of a worker. Each cluster has one, which writes the copies.
 WORKER_SETTINGS = {
-    "plugin.discovery": "service_load", "offset.flush.interval.ms": 500,
+    "plugin.discovery": "service_load",
+    "offset.flush.interval.ms": 500,
     # A new worker gets the tasks of a killed one soon.
-    "session.timeout.ms": 6000, "scheduled.rebalance.max.delay.ms": 0}
+    "session.timeout.ms": 6000,
+    "scheduled.rebalance.max.delay.ms": 0,
+}
 
 # A worker gives up its tasks if its cluster is down for longer than its session timeout.
-ERRORS_OF_AN_OUTAGE = re.compile("|".join((
-    # The worker cannot store its offsets.
-    "Timed out waiting to flush offsets", "Failed to commit offsets",
-    # The tasks cannot send their last records.
-    "Graceful stop of task .* failed", "Connector .* failed to properly shut down",
-    # The tasks run once more after their clients were closed.
-    "IllegalStateException: Cannot .* (closed|closing)")))
+ERRORS_OF_AN_OUTAGE = re.compile(
+    "|".join(
+        (
+            # The worker cannot store its offsets.
+            "Timed out waiting to flush offsets",
+            "Failed to commit offsets",
+            # The tasks cannot send their last records.
+            "Graceful stop of task .* failed",
+            "Connector .* failed to properly shut down",
+            # The tasks run once more after their clients were closed.
+            "IllegalStateException: Cannot .* (closed|closing)",
+        )
+    )
+)
 
 
 def both_ways(clusters):
     """Returns the properties with which the clusters copy each other."""
-    of_workers = {f"{cluster.name}.{setting}": value for cluster in clusters
-                  for setting, value in {"bootstrap.servers": cluster.kafka.bootstrap, **WORKER_SETTINGS}.items()}
+    of_workers = {
+        f"{cluster.name}.{setting}": value
+        for cluster in clusters
+        for setting, value in {"bootstrap.servers": cluster.kafka.bootstrap, **WORKER_SETTINGS}.items()
+    }
     return "".join(f"{setting}={value}\n" for setting, value in (SETTINGS | of_workers).items())
 
 
@@ -99,10 +134,14 @@ def test_two_clusters_copy_each_other_when_mirror_maker_or_a_broker_is_killed(te
     copy = f"A.{HEARTBEATS}"
     assert until(True, lambda: copy in b.kafka.topics() and b.kafka.range(copy)[1] > 0), "heartbeats arrive"
     directions = {"A->B", "B->A"}
-    assert until(directions, mirror.without_access_rules, 30) == directions, "MirrorMaker finds that there is no access control"
+    assert until(directions, mirror.without_access_rules, 30) == directions, (
+        "MirrorMaker finds that there is no access control"
+    )
     check_settings(a, b)
     check_group(a, b)
-    assert start_queue(b, f"A.{TOPIC}").session().take() == accepted, "the jobs of a queue are copied, and its state is not"
+    assert start_queue(b, f"A.{TOPIC}").session().take() == accepted, (
+        "the jobs of a queue are copied, and its state is not"
+    )
 
     a.add_partition()
     assert a.produce() == []

@@ -1,6 +1,7 @@
 """Apicurio Registry keeps its schemas in the broker. Stock serializers write Avro and Protobuf, and the console and the
 command line decode them. The settings and the first producer are those of docs/guides/schema-registry.md.
 """
+
 import glob
 import json
 import os
@@ -28,7 +29,14 @@ FIELDS = [{"name": "id", "type": "int"}, {"name": "item", "type": "string"}]
 COUNT = {"name": "count", "type": "int"}
 # The first order is that of the page. The second one has a later version of its schema.
 ORDERS = [{"id": 1, "item": "tea"}, {"id": 2, "item": "crème brûlée", "count": 3}]
-PARCELS = [{"id": 7, "to": {"city": "Osaka"}, "sent": "2026-01-02T03:04:05Z", "labels": [{"text": "fragile"}, {"text": "cold"}]}]
+PARCELS = [
+    {
+        "id": 7,
+        "to": {"city": "Osaka"},
+        "sent": "2026-01-02T03:04:05Z",
+        "labels": [{"text": "fragile"}, {"text": "cold"}],
+    }
+]
 
 
 def block(language):
@@ -41,7 +49,9 @@ def order_schema(*more):
 
 def request(path, body=None, url=URL):
     """Returns the status and the JSON of the registry's response, or no status if it does not listen."""
-    asked = urllib.request.Request(url + path, body and json.dumps(body).encode(), {"Content-Type": "application/vnd.schemaregistry.v1+json"})
+    asked = urllib.request.Request(
+        url + path, body and json.dumps(body).encode(), {"Content-Type": "application/vnd.schemaregistry.v1+json"}
+    )
     try:
         with urllib.request.urlopen(asked, timeout=WITHIN_S) as response:
             return response.status, json.load(response)
@@ -64,23 +74,39 @@ def register(subject, schema):
 
 def copy_with_text_schema(kafka):
     """Registers the files of a parcel as text, as Java's serializer does. Copies the parcels with the id of that schema."""
+
     def registered(subject, file, *references):
         text = install.contents(packages.path("applications", file)).replace("package shop;", "package texts;")
-        return request(f"/subjects/{subject}/versions", {"schemaType": "PROTOBUF", "schema": text, "references": references})[1]["id"]
+        return request(
+            f"/subjects/{subject}/versions", {"schemaType": "PROTOBUF", "schema": text, "references": references}
+        )[1]["id"]
+
     registered("address-text", "address.proto")
-    number = registered("texts-value", "parcel.proto", {"name": "address.proto", "subject": "address-text", "version": 1})
+    number = registered(
+        "texts-value", "parcel.proto", {"name": "address.proto", "subject": "address-text", "version": 1}
+    )
     kafka.create("texts")
-    kafka.produce("texts", [{"key": one.key(), "value": b"\0" + number.to_bytes(4, "big") + one.value()[5:]} for one in kafka.messages("parcels")[0]])
+    kafka.produce(
+        "texts",
+        [
+            {"key": one.key(), "value": b"\0" + number.to_bytes(4, "big") + one.value()[5:]}
+            for one in kafka.messages("parcels")[0]
+        ],
+    )
 
 
 def schemas():
     """Returns all versions of all subjects, with their ids and texts."""
-    return {(subject, version): request(f"/subjects/{subject}/versions/{version}")[1]
-            for subject in request("/subjects")[1] for version in request(f"/subjects/{subject}/versions")[1]}
+    return {
+        (subject, version): request(f"/subjects/{subject}/versions/{version}")[1]
+        for subject in request("/subjects")[1]
+        for version in request(f"/subjects/{subject}/versions")[1]
+    }
 
 
 def registry_of(bootstrap, installed, directory):
     """Installs the registry. Returns its program."""
+
     def unpack_into(place):
         installed.maven(place, "dependency:copy", f"-Dartifact={packages.APICURIO}", "-DoutputDirectory=.")
         [archive] = glob.glob(os.path.join(place, "*.tar.gz"))
@@ -90,9 +116,24 @@ def registry_of(bootstrap, installed, directory):
     jar = os.path.join(cache.entry("ecosystem/apicurio", [packages.APICURIO], unpack_into), "quarkus-run.jar")
     settings = os.path.join(directory, "registry.properties")
     with open(settings, "w") as file:
-        file.write(block("properties").replace("localhost:9092", bootstrap).replace("=8081", f"={PORT}").replace("=8082", f"={PORT + 1}"))
-    return Program([os.path.join(installed.conda(*packages.JAVA_21), "java"), "-Xmx384M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-                    f"-Dquarkus.config.locations={settings}", "-jar", jar], os.path.join(directory, "registry.log"))
+        file.write(
+            block("properties")
+            .replace("localhost:9092", bootstrap)
+            .replace("=8081", f"={PORT}")
+            .replace("=8082", f"={PORT + 1}")
+        )
+    return Program(
+        [
+            os.path.join(installed.conda(*packages.JAVA_21), "java"),
+            "-Xmx384M",
+            "-XX:TieredStopAtLevel=1",
+            "-XX:+UseSerialGC",
+            f"-Dquarkus.config.locations={settings}",
+            "-jar",
+            jar,
+        ],
+        os.path.join(directory, "registry.log"),
+    )
 
 
 class Serializers:
@@ -100,23 +141,49 @@ class Serializers:
 
     def __init__(self, bootstrap, installed, directory):
         self.bootstrap, self.interpreter, self.directory = bootstrap, installed.python(*packages.SERIALIZERS), directory
-        self.python("-m", "grpc_tools.protoc", "-I", packages.path("applications"), "--python_out", directory, "address.proto", "parcel.proto")
+        self.python(
+            "-m",
+            "grpc_tools.protoc",
+            "-I",
+            packages.path("applications"),
+            "--python_out",
+            directory,
+            "address.proto",
+            "parcel.proto",
+        )
 
     def python(self, *words, lines=""):
-        return subprocess.run([self.interpreter, *words], input=lines, stdout=subprocess.PIPE, text=True, check=True, timeout=WITHIN_S,
-                              env={**os.environ, "PYTHONPATH": self.directory}).stdout
+        return subprocess.run(
+            [self.interpreter, *words],
+            input=lines,
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
+            timeout=WITHIN_S,
+            env={**os.environ, "PYTHONPATH": self.directory},
+        ).stdout
 
     def run(self, *words, values=()):
-        output = self.python(packages.path("applications", "serializers.py"), self.bootstrap, URL, *words,
-                             lines="".join(json.dumps(value) + "\n" for value in values))
+        output = self.python(
+            packages.path("applications", "serializers.py"),
+            self.bootstrap,
+            URL,
+            *words,
+            lines="".join(json.dumps(value) + "\n" for value in values),
+        )
         return [json.loads(line) for line in output.splitlines()]
 
 
 def in_console(broker, topic):
     """Returns the keys and values that the console shows. A field that is not decoded stays as the API has it."""
     records = json.loads(broker.get(f"/api/v1/topics/{topic}/partitions/0/records?from=earliest")[1])["records"]
-    return [[json.loads(field["text"]) if "format" in field.get("schema", {}) else field for field in (record["key"], record["value"])]
-            for record in records]
+    return [
+        [
+            json.loads(field["text"]) if "format" in field.get("schema", {}) else field
+            for field in (record["key"], record["value"])
+        ]
+        for record in records
+    ]
 
 
 def in_command_line(broker, topic):
@@ -133,13 +200,17 @@ def test_schemas_survive_kills_and_decode_records(testbed, new_kafka):
     kafka.create("parcels")
 
     start(registry)
-    assert [kafka.config(JOURNAL, name) for name in ("retention.ms", "retention.bytes")] == ["-1", "-1"], "its topic keeps all records"
+    assert [kafka.config(JOURNAL, name) for name in ("retention.ms", "retention.bytes")] == ["-1", "-1"], (
+        "its topic keeps all records"
+    )
     assert request("/config")[1] == {"compatibilityLevel": "BACKWARD"}, "it takes a rule of compatibility"
     serializers.python("-c", block("python"), kafka.bootstrap, URL)
     serializers.run("orders", "write", order_schema(COUNT | {"default": 1}), values=ORDERS[1:])
     serializers.run("parcels", "write", values=PARCELS)
     stored = schemas()
-    assert {("orders-value", 2), ("parcels-value", 1), ("address.proto", 1)} - set(stored) == set(), "the serializers register their schemas"
+    assert {("orders-value", 2), ("parcels-value", 1), ("address.proto", 1)} - set(stored) == set(), (
+        "the serializers register their schemas"
+    )
 
     registry.kill()
     kafka.broker.restart()
@@ -151,7 +222,11 @@ def test_schemas_survive_kills_and_decode_records(testbed, new_kafka):
     assert status == 200 and added["id"] > max(schema["id"] for schema in stored.values()), "a new schema gets a new id"
 
     copy_with_text_schema(kafka)
-    for name, topic, values in (("Avro", "orders", ORDERS), ("Protobuf", "parcels", PARCELS), ("Protobuf from text", "texts", PARCELS)):
+    for name, topic, values in (
+        ("Avro", "orders", ORDERS),
+        ("Protobuf", "parcels", PARCELS),
+        ("Protobuf from text", "texts", PARCELS),
+    ):
         expected = [[f"id-{value['id']}", value] for value in values]
         if topic != "texts":
             assert serializers.run(topic, "read", str(len(values))) == expected, f"the stock deserializer reads {name}"

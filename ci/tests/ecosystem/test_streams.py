@@ -1,4 +1,5 @@
 """Kafka Streams: counts in state stores, which are restored from their changelogs."""
+
 import collections
 import os
 import shutil
@@ -39,7 +40,11 @@ class Counts:
         """Produces records of all pages and users. Returns the errors."""
         records = []
         for index in range(count):
-            page, user, minute_ms = PAGES[index % len(PAGES)], USERS[index % len(USERS)], self.first_ms + index % 5 * 60_000
+            page, user, minute_ms = (
+                PAGES[index % len(PAGES)],
+                USERS[index % len(USERS)],
+                self.first_ms + index % 5 * 60_000,
+            )
             records.append((page, user, minute_ms + index % 60_000))
             self.by_minute[user, minute_ms] += 1
         return self.send(records)
@@ -50,7 +55,9 @@ class Counts:
 
     def send(self, records):
         self.by_value.update(page for page, _, _ in records)
-        return self.kafka.produce(INPUT, [{"value": page, "key": user, "timestamp": time_ms} for page, user, time_ms in records])
+        return self.kafka.produce(
+            INPUT, [{"value": page, "key": user, "timestamp": time_ms} for page, user, time_ms in records]
+        )
 
     def expected(self):
         return dict(self.by_value), dict(self.by_minute)
@@ -64,8 +71,13 @@ def reached(counts, least):
 class Application:
     def __init__(self, kafka, classes, directory):
         self.kafka, self.state = kafka, os.path.join(directory, "streams-state")
-        self.program = Jvm("StreamsCounts", classes, os.path.join(directory, "streams.log"),
-                                   [kafka.bootstrap, APPLICATION, self.state, INPUT], responds=True)
+        self.program = Jvm(
+            "StreamsCounts",
+            classes,
+            os.path.join(directory, "streams.log"),
+            [kafka.bootstrap, APPLICATION, self.state, INPUT],
+            responds=True,
+        )
 
     def stores(self):
         """Returns the contents of both stores, and the number of restored records of each."""
@@ -101,8 +113,10 @@ def test_streams_restores_its_counts_from_compacted_changelogs(testbed, kafka):
     assert counts.produce(RECORDS) == []
     assert until(counts.expected(), application.contents) == counts.expected(), "both stores have the right counts"
     assert until(0, application.lag) == 0, "the application commits all its offsets"
-    assert [kafka.config(topic, "cleanup.policy") for topic in (BY_VALUE, BY_MINUTE)] == ["compact", "compact,delete"], \
-        "the changelogs have their cleanup policies"
+    assert [kafka.config(topic, "cleanup.policy") for topic in (BY_VALUE, BY_MINUTE)] == [
+        "compact",
+        "compact,delete",
+    ], "the changelogs have their cleanup policies"
     purged = until(True, lambda: len(set(kafka.range(REPARTITION))) == 1)
     assert purged, "processed records are deleted from the repartition topic"
     compacted = until(True, lambda: len(kafka.read(BY_VALUE)) < RECORDS / 2, 30)
@@ -120,11 +134,18 @@ def test_streams_restores_its_counts_from_compacted_changelogs(testbed, kafka):
     application.program.kill()
     shutil.rmtree(application.state)
     application.program.start()
-    assert until(contents, application.contents) == contents, "after kill -9 and without local state, both stores are the same"
+    assert until(contents, application.contents) == contents, (
+        "after kill -9 and without local state, both stores are the same"
+    )
     restored = application.stores()[2]
-    assert [restored.get(store, 0) > 0 for store in ("by-value", "by-minute")] == [True] * 2, "both stores are restored from the changelogs"
+    assert [restored.get(store, 0) > 0 for store in ("by-value", "by-minute")] == [True] * 2, (
+        "both stores are restored from the changelogs"
+    )
 
     more = Counts(kafka)
     assert more.produce(1000) == []
-    expected = tuple(dict(collections.Counter(before) + collections.Counter(added)) for before, added in zip(contents, more.expected()))
+    expected = tuple(
+        dict(collections.Counter(before) + collections.Counter(added))
+        for before, added in zip(contents, more.expected())
+    )
     assert until(expected, application.contents) == expected, "new records are added to the restored counts"

@@ -1,6 +1,7 @@
 """Terraform's Kafka provider reads back exactly what it has declared, even while the cluster grows. The configuration
 is the example in docs/reference/clients.md, which has a replication factor of 2, plus the topics below.
 """
+
 import json
 import os
 import pathlib
@@ -61,9 +62,12 @@ def test_a_second_run_changes_nothing_even_while_a_node_joins(testbed):
 
 def add_node(cluster, terraform):
     """Adds a node, and runs one plan after another until the balancer has moved replicas of every topic to it."""
+
     def copying():
         moves = cluster.nodes[0].api("cluster/moves")["moves"]
-        return {(move["topic"], move["partition"]) for move in moves if node.id in move["to"] and move["phase"] == "copying"}
+        return {
+            (move["topic"], move["partition"]) for move in moves if node.id in move["to"] and move["phase"] == "copying"
+        }
 
     def plan_during_moves():
         """Returns the topics with a partition that was being copied throughout the plan."""
@@ -84,7 +88,9 @@ def add_node(cluster, terraform):
     cluster.order("config", "balance.bytes.per.second=5MiB")
     assert until(None, plan_until_balanced) is None
     for topic in TOPIC_NAMES:
-        assert any(node.id in replicas for replicas in cluster.replicas_of(topic)), f"the new node has a replica of {topic}"
+        assert any(node.id in replicas for replicas in cluster.replicas_of(topic)), (
+            f"the new node has a replica of {topic}"
+        )
 
 
 class Terraform:
@@ -101,9 +107,16 @@ class Terraform:
         # With an override, the provider needs neither `init` nor a registry.
         provider = testbed.installed.go_program(*packages.TERRAFORM_PROVIDER)
         settings = self.directory / "tofurc"
-        settings.write_text(f'provider_installation {{\n  dev_overrides {{\n    "Mongey/kafka" = "{provider}"\n  }}\n}}\n')
-        self.environment = {"TF_CLI_CONFIG_FILE": str(settings), "CHECKPOINT_DISABLE": "1", "HOME": str(self.directory),
-                            "KAFKA_SASL_PASSWORD": login.password, "TF_VAR_shop_password": "the-password-of-shop"}
+        settings.write_text(
+            f'provider_installation {{\n  dev_overrides {{\n    "Mongey/kafka" = "{provider}"\n  }}\n}}\n'
+        )
+        self.environment = {
+            "TF_CLI_CONFIG_FILE": str(settings),
+            "CHECKPOINT_DISABLE": "1",
+            "HOME": str(self.directory),
+            "KAFKA_SASL_PASSWORD": login.password,
+            "TF_VAR_shop_password": "the-password-of-shop",
+        }
 
     def apply(self, topics):
         (self.directory / "terraform.tfvars.json").write_text(json.dumps({"topics": topics}))
@@ -114,7 +127,14 @@ class Terraform:
         self.run("plan", "-detailed-exitcode")
 
     def run(self, *words):
-        done = subprocess.run([self.program, *words, "-input=false", "-no-color"], cwd=self.directory, env=self.environment,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=WITHIN_S)
+        done = subprocess.run(
+            [self.program, *words, "-input=false", "-no-color"],
+            cwd=self.directory,
+            env=self.environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=WITHIN_S,
+        )
         if done.returncode:
             pytest.fail(f"tofu {words[0]} ended with {done.returncode}:\n{done.stdout}")

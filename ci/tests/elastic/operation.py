@@ -1,4 +1,5 @@
 """A run in which an operator changes the cluster step by step, under the load and the checks of ci/nemesis."""
+
 import contextlib
 import time
 
@@ -39,9 +40,13 @@ class Operation(run.Run):
             calm_ns = time.monotonic_ns()
             yield
 
-        errors = [f"{member.name} at {event['t'] / 1e9 - self.began:.0f} s: {event['why']}"
-                  for found in self.groups.members.values() for member in found for event in member.said("refused")
-                  if event["t"] > calm_ns]
+        errors = [
+            f"{member.name} at {event['t'] / 1e9 - self.began:.0f} s: {event['why']}"
+            for found in self.groups.members.values()
+            for member in found
+            for event in member.said("refused")
+            if event["t"] > calm_ns
+        ]
         self.judge_records()
         self.judge_files()
         outcome = self.outcome()
@@ -74,8 +79,15 @@ class Operation(run.Run):
 
     def expect_copies(self, count, topics):
         def fault():
-            return some([f"{topic}/{index} is on {ids}" for topic in topics
-                         for index, ids in enumerate(self.cluster.replicas_of(topic)) if len(ids) != count])
+            return some(
+                [
+                    f"{topic}/{index} is on {ids}"
+                    for topic in topics
+                    for index, ids in enumerate(self.cluster.replicas_of(topic))
+                    if len(ids) != count
+                ]
+            )
+
         self.expect(f"the number of copies is {count} in {', '.join(topics)}", fault)
 
     def all_topics(self):

@@ -1,4 +1,5 @@
 """A cluster grows from one node to five, and balances itself. It shrinks to three, and replaces its first nodes."""
+
 import collections
 
 import pytest
@@ -61,8 +62,12 @@ class Growth(Operation):
     def expect_even(self):
         def fault():
             return self.cluster.moving() or self.unevenness(self.all_topics()) or self.unevenness([OLD])
-        self.expect(f"on {len(self.cluster.nodes)} nodes, copies and leaders are within {DEVIATION_MAX:.0%} of the "
-                    f"mean, in all topics together and in {OLD}", fault)
+
+        self.expect(
+            f"on {len(self.cluster.nodes)} nodes, copies and leaders are within {DEVIATION_MAX:.0%} of the "
+            f"mean, in all topics together and in {OLD}",
+            fault,
+        )
 
     def unevenness(self, topics):
         """Returns the shares of the nodes in these topics if one is too far from the mean, and None otherwise."""

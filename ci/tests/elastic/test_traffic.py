@@ -1,4 +1,5 @@
 """Balancing by traffic (docs/guides/scaling.md#traffic), under clients that stay up."""
+
 import concurrent.futures
 import contextlib
 import json
@@ -62,8 +63,14 @@ def test_the_command_spreads_partitions_that_are_only_read_and_copies_nothing(te
         producer.produce(TOPIC, 10 * RECORD, partition=partition)
     assert producer.flush(WITHIN_S) == 0
 
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "readers", "fetch.wait.max.ms": 10,
-                                         "enable.auto.commit": False})
+    consumer = confluent_kafka.Consumer(
+        {
+            "bootstrap.servers": cluster.bootstrap,
+            "group.id": "readers",
+            "fetch.wait.max.ms": 10,
+            "enable.auto.commit": False,
+        }
+    )
     testbed.callback(consumer.close)
 
     def read():
@@ -92,6 +99,7 @@ def leader_count(cluster, partitions):
 
 def rests(cluster, seconds=2 * WINDOW_S):
     """Returns whether no partition changes its replica set in this time, and the balancer logs no move."""
+
     def state():
         logged = 0
         for node in cluster.nodes:

@@ -1,4 +1,5 @@
 """Three nodes get ouzel-next one at a time, and raise the feature level. Then a new node replaces an old one."""
+
 import pytest
 
 from harness import command, namespaces, network, nodes
@@ -28,7 +29,11 @@ def test_an_upgrade_does_not_call_a_node_behind_a_cut_link_down(testbed, binary,
             cluster.restart_in_turn()
             cluster.wait_for_preferred_leaders()
 
-            [leader] = [cluster.node(one["leader"]) for one in cluster.nodes[0].replica_sets() if one["id"] == nodes.METADATA_SET]
+            [leader] = [
+                cluster.node(one["leader"])
+                for one in cluster.nodes[0].replica_sets()
+                if one["id"] == nodes.METADATA_SET
+            ]
             separated, relay = cluster.others(leader)
             firewall.separate([leader], [separated])
             assert until(True, lambda: "cannot reach" in leader.ask("status", within_s=ENDED_WITHIN_S)[1])
@@ -81,8 +86,10 @@ class Upgrade(Operation):
         with self.step("upgrade", []), Section(PAGE, "Raise the level") as steps:
             steps.run(cluster.nodes[0])
         raised = level + 1
-        self.expect(f"all nodes have level {raised}",
-                    lambda: [node.id for node in cluster.nodes if node.api("cluster")["feature_level"] != raised])
+        self.expect(
+            f"all nodes have level {raised}",
+            lambda: [node.id for node in cluster.nodes if node.api("cluster")["feature_level"] != raised],
+        )
         self.expect_refusal(old_binary)
 
         self.join()
@@ -107,7 +114,9 @@ class Upgrade(Operation):
             node.binary = old_binary
             node.spawn()
             until(False, node.runs, ENDED_WITHIN_S)
-            assert node.has_failed() and node.process.returncode == 1, f"the older binary refuses the upgraded directory: {node.last_words()}"
+            assert node.has_failed() and node.process.returncode == 1, (
+                f"the older binary refuses the upgraded directory: {node.last_words()}"
+            )
             node.kill()
             node.binary, node.process = self.cluster.binary, None
             self.cluster.start()

@@ -3,6 +3,7 @@
 The fixtures hold the results of these functions, so a function's result must keep its shape. To compare more, add a
 section, which older fixtures simply do not have.
 """
+
 import hashlib
 import json
 
@@ -28,15 +29,22 @@ def read(installation, client, sections=None):
     places = [(topic, index) for topic, found in topics.items() for index in range(found["partitions"])]
     readers = {
         "cluster_id": lambda: client.must(client.any_node, "DescribeCluster", 0)["ClusterId"],
-        "cluster_settings": lambda: {name: value for name, value in settings_of(client, BROKER_RESOURCE, "").items() if name not in SETTINGS},
+        "cluster_settings": lambda: {
+            name: value for name, value in settings_of(client, BROKER_RESOURCE, "").items() if name not in SETTINGS
+        },
         "topics": lambda: topics,
         "ranges": lambda: {name_of(place): range_of(client, place) for place in places},
         "committed_records": lambda: kafka_records(installation, places, "read_committed"),
         "all_records": lambda: kafka_records(installation, places, "read_uncommitted"),
         "producers": lambda: {name_of(place): producers_of(client, place) for place in places},
-        "transactions": lambda: {row["TransactionalId"]: transaction(client, row["TransactionalId"])
-                                 for row in listed(client, "ListTransactions", 0, "TransactionStates")},
-        "groups": lambda: {row["GroupId"]: group(client, row["GroupId"], row["GroupType"].lower()) for row in listed(client, "ListGroups", 5, "Groups")},
+        "transactions": lambda: {
+            row["TransactionalId"]: transaction(client, row["TransactionalId"])
+            for row in listed(client, "ListTransactions", 0, "TransactionStates")
+        },
+        "groups": lambda: {
+            row["GroupId"]: group(client, row["GroupId"], row["GroupType"].lower())
+            for row in listed(client, "ListGroups", 5, "Groups")
+        },
         "users": lambda: users(admin),
         "acls": lambda: acls(admin),
         "quotas": lambda: quotas(admin),
@@ -47,12 +55,23 @@ def read(installation, client, sections=None):
 def topics_of(client):
     rows = [row for row in client.must(client.any_node, "Metadata", 12, Topics=None)["Topics"] if not row["IsInternal"]]
     client.topic_ids.update({row["Name"]: row["TopicId"] for row in rows})
-    return {row["Name"]: {"id": row["TopicId"].hex(), "partitions": len(row["Partitions"]), "settings": settings_of(client, TOPIC_RESOURCE, row["Name"])}
-            for row in rows}
+    return {
+        row["Name"]: {
+            "id": row["TopicId"].hex(),
+            "partitions": len(row["Partitions"]),
+            "settings": settings_of(client, TOPIC_RESOURCE, row["Name"]),
+        }
+        for row in rows
+    }
 
 
 def settings_of(client, kind, name):
-    response = client.must(client.any_node, "DescribeConfigs", 4, Resources=[{"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}])
+    response = client.must(
+        client.any_node,
+        "DescribeConfigs",
+        4,
+        Resources=[{"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}],
+    )
     return {row["Name"]: row["Value"] for row in only(response, "Configs") if row["ConfigSource"] == OWN_SOURCES[kind]}
 
 
@@ -63,7 +82,9 @@ def listed(client, api, version, field):
 
 def kafka_records(installation, places, isolation):
     """Returns the records of each partition as librdkafka reads them, with their checksums verified."""
-    consumer = kafka.Client(installation.broker.bootstrap).consumer(**{"isolation.level": isolation, "check.crcs": True, "fetch.wait.max.ms": 10})
+    consumer = kafka.Client(installation.broker.bootstrap).consumer(
+        **{"isolation.level": isolation, "check.crcs": True, "fetch.wait.max.ms": 10}
+    )
     found, ended = {place: [] for place in places}, set()
     try:
         consumer.assign([TopicPartition(*place, OFFSET_BEGINNING) for place in places])
@@ -75,7 +96,15 @@ def kafka_records(installation, places, isolation):
                 assert message.error().name() == "_PARTITION_EOF", (place, message.error())
                 ended.add(place)
             else:
-                found[place].append(record(message.offset(), message.timestamp()[1], message.key(), message.value(), message.headers() or []))
+                found[place].append(
+                    record(
+                        message.offset(),
+                        message.timestamp()[1],
+                        message.key(),
+                        message.value(),
+                        message.headers() or [],
+                    )
+                )
     finally:
         consumer.close()
     return by_name(found)
@@ -86,7 +115,9 @@ def native_records(installation, topics):
     found = {(topic, index): [] for topic, described in topics.items() for index in range(described["partitions"])}
     for row in map(json.loads, installation.run("consume", *topics, "-e", "--format", "json").splitlines()):
         headers = [(header["name"], header["value"]) for header in row["headers"]]
-        found[row["topic"], row["partition"]].append(record(row["offset"], row["timestamp"], row["key"], row["value"], headers))
+        found[row["topic"], row["partition"]].append(
+            record(row["offset"], row["timestamp"], row["key"], row["value"], headers)
+        )
     return by_name(found)
 
 
@@ -106,9 +137,14 @@ def text(data):
 
 def by_name(partitions):
     """Names the partitions. Of the compacted topic, keeps the last record of each key, as compaction may do at any time."""
+
     def latest(records):
         return sorted({record[2]: record for record in records}.values())
-    return {name_of(place): latest(records) if place[0] == COMPACTED_TOPIC else records for place, records in partitions.items()}
+
+    return {
+        name_of(place): latest(records) if place[0] == COMPACTED_TOPIC else records
+        for place, records in partitions.items()
+    }
 
 
 def name_of(place):
@@ -121,7 +157,10 @@ def range_of(client, place):
 
 
 def producers_of(client, place):
-    return sorted(columns(row, "ProducerId", "ProducerEpoch", "LastSequence", "CurrentTxnStartOffset") for row in client.producers(*place).values())
+    return sorted(
+        columns(row, "ProducerId", "ProducerEpoch", "LastSequence", "CurrentTxnStartOffset")
+        for row in client.producers(*place).values()
+    )
 
 
 def transaction(client, name):
@@ -135,41 +174,86 @@ def group(client, name, kind):
     route, every_topic = client.coordinator(name, OF_GROUP), [{"GroupId": name, "Topics": None}]
     if kind == "share":
         topics = only(client.must(route, "DescribeShareGroupOffsets", 1, Groups=every_topic), "Topics")
-        offsets = {name_of((topic["TopicName"], row["PartitionIndex"])): columns(row, "StartOffset", "Lag") for topic in topics for row in topic["Partitions"]}
+        offsets = {
+            name_of((topic["TopicName"], row["PartitionIndex"])): columns(row, "StartOffset", "Lag")
+            for topic in topics
+            for row in topic["Partitions"]
+        }
     else:
         topics = only(client.must(route, "OffsetFetch", 8, Groups=every_topic), "Topics")
-        offsets = {name_of((topic["Name"], row["PartitionIndex"])): columns(row, "CommittedOffset", "CommittedLeaderEpoch", "Metadata")
-                   for topic in topics for row in topic["Partitions"]}
-    return {"type": kind, "settings": settings_of(client, GROUP_RESOURCE, name), "offsets": offsets, "members": members(client, name, kind)}
+        offsets = {
+            name_of((topic["Name"], row["PartitionIndex"])): columns(
+                row, "CommittedOffset", "CommittedLeaderEpoch", "Metadata"
+            )
+            for topic in topics
+            for row in topic["Partitions"]
+        }
+    return {
+        "type": kind,
+        "settings": settings_of(client, GROUP_RESOURCE, name),
+        "offsets": offsets,
+        "members": members(client, name, kind),
+    }
 
 
 def members(client, name, kind):
     route = client.coordinator(name, OF_GROUP)
     if kind == "classic":
         rows = only(client.must(route, "DescribeGroups", 5, Groups=[name]), "Members")
-        return [[*columns(row, "MemberId", "GroupInstanceId", "ClientId"), row["MemberMetadata"].hex(), row["MemberAssignment"].hex()] for row in rows]
+        return [
+            [
+                *columns(row, "MemberId", "GroupInstanceId", "ClientId"),
+                row["MemberMetadata"].hex(),
+                row["MemberAssignment"].hex(),
+            ]
+            for row in rows
+        ]
     rows = only(client.must(route, f"{kind.title()}GroupDescribe", 1, GroupIds=[name]), "Members")
     # The assignment of a share group's member is not stored.
-    return [[*columns(row, "MemberId", "RackId", "ClientId", "SubscribedTopicNames"), kind == "consumer" and schemas.values(row["Assignment"], "Partitions")]
-            for row in rows]
+    return [
+        [
+            *columns(row, "MemberId", "RackId", "ClientId", "SubscribedTopicNames"),
+            kind == "consumer" and schemas.values(row["Assignment"], "Partitions"),
+        ]
+        for row in rows
+    ]
 
 
 def users(admin):
     rows = admin.expect("DescribeUserScramCredentials", 0, Users=None)["Results"]
-    return {row["User"]: sorted(columns(info, "Mechanism", "Iterations") for info in row["CredentialInfos"]) for row in rows}
+    return {
+        row["User"]: sorted(columns(info, "Mechanism", "Iterations") for info in row["CredentialInfos"]) for row in rows
+    }
 
 
 def acls(admin):
-    response = admin.expect("DescribeAcls", 3, ResourceTypeFilter=ANY, ResourceNameFilter=None, PatternTypeFilter=ANY,
-                            PrincipalFilter=None, HostFilter=None, Operation=ANY, PermissionType=ANY)
-    return sorted(columns(resource, "ResourceType", "ResourceName", "PatternType") + columns(row, "Principal", "Host", "Operation", "PermissionType")
-                  for resource in response["Resources"] for row in resource["Acls"])
+    response = admin.expect(
+        "DescribeAcls",
+        3,
+        ResourceTypeFilter=ANY,
+        ResourceNameFilter=None,
+        PatternTypeFilter=ANY,
+        PrincipalFilter=None,
+        HostFilter=None,
+        Operation=ANY,
+        PermissionType=ANY,
+    )
+    return sorted(
+        columns(resource, "ResourceType", "ResourceName", "PatternType")
+        + columns(row, "Principal", "Host", "Operation", "PermissionType")
+        for resource in response["Resources"]
+        for row in resource["Acls"]
+    )
 
 
 def quotas(admin):
     rows = admin.expect("DescribeClientQuotas", 1)["Entries"]
-    return {",".join(sorted(f"{part['EntityType']}={part['EntityName'] or '<default>'}" for part in row["Entity"])):
-            {value["Key"]: value["Value"] for value in row["Values"]} for row in rows}
+    return {
+        ",".join(sorted(f"{part['EntityType']}={part['EntityName'] or '<default>'}" for part in row["Entity"])): {
+            value["Key"]: value["Value"] for value in row["Values"]
+        }
+        for row in rows
+    }
 
 
 def columns(row, *names):

@@ -1,4 +1,5 @@
 """The nodes, the bucket and the token of a fixture, and the archive that holds their files."""
+
 import json
 import random
 import shlex
@@ -112,8 +113,22 @@ class Fixture:
     def save(self, installation, description):
         """Stores the files of an installation whose nodes do not run."""
         self.archive.parent.mkdir(parents=True, exist_ok=True)
-        execute("tar", "--create", "--xz", "--sparse", "--file", self.archive, "--owner=0", "--group=0", "--numeric-owner", "--sort=name",
-                *(f"--exclude={name}" for name in EXCLUDED), "--directory", installation.root, ".")
+        execute(
+            "tar",
+            "--create",
+            "--xz",
+            "--sparse",
+            "--file",
+            self.archive,
+            "--owner=0",
+            "--group=0",
+            "--numeric-owner",
+            "--sort=name",
+            *(f"--exclude={name}" for name in EXCLUDED),
+            "--directory",
+            installation.root,
+            ".",
+        )
         self.description_file.write_text(formatted(description | {"written_at_s": int(time.time())}) + "\n")
 
     def unpack(self, testbed, node_count=None):
@@ -124,7 +139,9 @@ class Fixture:
         """
         binary = with_clock(testbed, self.description()["written_at_s"] + 60)
         installation = Installation(testbed, binary, node_count or self.node_count)
-        execute("tar", "--extract", "--file", self.archive, "--no-same-owner", "--touch", "--directory", installation.root)
+        execute(
+            "tar", "--extract", "--file", self.archive, "--no-same-owner", "--touch", "--directory", installation.root
+        )
         return installation
 
 
@@ -132,7 +149,15 @@ def with_clock(testbed, start_s):
     """Returns a script that runs the binary under test with a wall clock that shows `start_s` now."""
     directory = Path(testbed.mkdir("clock"))
     library, script = directory / "clock.so", directory / "ouzel"
-    execute("cc", "-shared", "-fPIC", f"-DSHIFT_S={start_s - int(time.time())}", "-o", library, Path(__file__).with_name("clock.c"))
+    execute(
+        "cc",
+        "-shared",
+        "-fPIC",
+        f"-DSHIFT_S={start_s - int(time.time())}",
+        "-o",
+        library,
+        Path(__file__).with_name("clock.c"),
+    )
     script.write_text(f'#!/bin/sh\nLD_PRELOAD={shlex.quote(str(library))} exec {shlex.quote(testbed.binary)} "$@"\n')
     script.chmod(0o755)
     return script
@@ -145,4 +170,8 @@ def formatted(value, indent=""):
         return line
     if isinstance(value, list):
         return "[\n" + ",\n".join(inner + formatted(element, inner) for element in value) + f"\n{indent}]"
-    return "{\n" + ",\n".join(f"{inner}{json.dumps(key)}: {formatted(value[key], inner)}" for key in sorted(value)) + f"\n{indent}}}"
+    return (
+        "{\n"
+        + ",\n".join(f"{inner}{json.dumps(key)}: {formatted(value[key], inner)}" for key in sorted(value))
+        + f"\n{indent}}}"
+    )

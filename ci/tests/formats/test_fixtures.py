@@ -1,4 +1,5 @@
 """Starts the binary under test on the files of each release, and writes the files of the next one."""
+
 import lzma
 from pathlib import Path
 
@@ -38,7 +39,9 @@ def test_this_version_reads_its_own_fixture(testbed, options, kind):
     """Keeps the writer working between releases. With --record, the fixture goes into the repository."""
     version = execute(testbed.binary, "--version").split()[1]
     fixture = Fixture((FIXTURES if options.record else Path(testbed.mkdir("fixtures"))) / version / kind)
-    assert not fixture.archive.exists(), f"{fixture.archive} exists: delete it first, but only if {version} has not been published"
+    assert not fixture.archive.exists(), (
+        f"{fixture.archive} exists: delete it first, but only if {version} has not been published"
+    )
 
     installation = Installation(testbed, testbed.binary, fixture.node_count)
     fixture.save(installation, writing.write(installation))
@@ -72,10 +75,15 @@ def check_data_directories(testbed, fixture):
 
 def check_backup(testbed, fixture):
     installation, described = fixture.unpack(testbed, node_count=1), fixture.description()
-    expected, source = described["contents"], ["--from", installation.bucket_url, f"--cluster={described['contents']['cluster_id']}"]
+    expected, source = (
+        described["contents"],
+        ["--from", installation.bucket_url, f"--cluster={described['contents']['cluster_id']}"],
+    )
     brokers.remove(installation.broker.data)
     installation.run_offline("backup", "verify", *source, "--token-file", installation.token)
-    installation.run_offline("backup", "restore", *source, "--token-file", installation.token, "--data-dir", installation.broker.data)
+    installation.run_offline(
+        "backup", "restore", *source, "--token-file", installation.token, "--data-dir", installation.broker.data
+    )
     installation.broker.start()
     client = installation.client()
     expect_contents(installation, client, {section: expected[section] for section in expected.keys() - NOT_IN_A_BACKUP})
@@ -88,7 +96,9 @@ def check_backup(testbed, fixture):
 
     # Restoring a single topic reads the packs and chunks with other code.
     for topic in ("tiered", "transactions"):
-        installation.run("backup", "restore", *source, "--topic", topic, "--as", f"{topic}-copy", "--replication-factor", 1)
+        installation.run(
+            "backup", "restore", *source, "--topic", topic, "--as", f"{topic}-copy", "--replication-factor", 1
+        )
         copy = contents.native_records(installation, {f"{topic}-copy": expected["topics"][topic]})
         assert copy == {name: expected["committed_records"][name.replace("-copy", "")] for name in copy}
 
@@ -110,7 +120,10 @@ def log_in(installation, clients):
 def retry_and_continue(client, last):
     """Repeats the last batch of an idempotent producer, which must not be stored again, and sends the next one."""
     assert client.produce("idempotent", bytes.fromhex(last["hex"])) == (errors.NONE, last["offset"])
-    assert client.produce("idempotent", records.build(["next"], last["next_producer"], timestamp=TIMESTAMP)) == (errors.NONE, last["offset"] + 1)
+    assert client.produce("idempotent", records.build(["next"], last["next_producer"], timestamp=TIMESTAMP)) == (
+        errors.NONE,
+        last["offset"] + 1,
+    )
 
 
 def commit(client, name, protocol, partition, **identity):
@@ -144,6 +157,8 @@ def write_on(installation, client, old):
     expect_contents(installation, client, {section: old[section] for section in ("topics", "users", "acls", "quotas")})
     assert client.committed("new", "kafka") == (errors.NONE, 1)
     found = contents.read(installation, client, ["committed_records"])["committed_records"]
-    assert {name: found[name][:len(kept)] for name, kept in old["committed_records"].items()} == old["committed_records"]
+    assert {name: found[name][: len(kept)] for name, kept in old["committed_records"].items()} == old[
+        "committed_records"
+    ]
     for topic in old["topics"]:
         assert found[f"{topic}/0"][-1][2:] == ["new", "new", []], topic

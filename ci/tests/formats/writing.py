@@ -3,6 +3,7 @@
 There are two rounds of writes with a clean restart in between. The first round therefore ends up in segments and
 checkpoints, while the second is only in the journals when the nodes are killed.
 """
+
 import json
 import struct
 from pathlib import Path
@@ -27,7 +28,12 @@ TOPICS = {
     "jobs": {},
     "trimmed": {"ouzel.durability": "written", "compression.type": "zstd"},
     "tiered": {"remote.storage.enable": "true", "local.retention.ms": 1, "segment.ms": 100},
-    contents.COMPACTED_TOPIC: {"cleanup.policy": "compact", "segment.ms": 100, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": "3650d"},
+    contents.COMPACTED_TOPIC: {
+        "cleanup.policy": "compact",
+        "segment.ms": 100,
+        "min.cleanable.dirty.ratio": 0,
+        "delete.retention.ms": "3650d",
+    },
 }
 PARTITION_COUNTS = {"kafka": 2, "native": 2, "transactions": 2}
 PASSWORDS = {"alice": "alice-password", "bob": "bob-password"}
@@ -82,10 +88,22 @@ def write_metadata(installation, client):
 
     admin = installation.log_in()
     admin.set_passwords(PASSWORDS)
-    admin.grant(acl("alice", "Read", "Topic", "kafka"), acl("alice", "All", "Group", "team-", connections.PREFIXED),
-                acl("bob", "Write", "TransactionalId", "*", permission=connections.DENY, host="192.0.2.1"), acl("bob", "Describe", "Cluster"))
-    for kind, name, key in [("user", "alice", "producer_byte_rate"), ("user", None, "consumer_byte_rate"), ("client-id", "batch", "consumer_byte_rate")]:
-        admin.expect("AlterClientQuotas", 1, Entries=[{"Entity": [{"EntityType": kind, "EntityName": name}], "Ops": [{"Key": key, "Value": 1e9}]}])
+    admin.grant(
+        acl("alice", "Read", "Topic", "kafka"),
+        acl("alice", "All", "Group", "team-", connections.PREFIXED),
+        acl("bob", "Write", "TransactionalId", "*", permission=connections.DENY, host="192.0.2.1"),
+        acl("bob", "Describe", "Cluster"),
+    )
+    for kind, name, key in [
+        ("user", "alice", "producer_byte_rate"),
+        ("user", None, "consumer_byte_rate"),
+        ("client-id", "batch", "consumer_byte_rate"),
+    ]:
+        admin.expect(
+            "AlterClientQuotas",
+            1,
+            Entries=[{"Entity": [{"EntityType": kind, "EntityName": name}], "Ops": [{"Key": key, "Value": 1e9}]}],
+        )
 
 
 def write_round(installation, client, label):
@@ -93,15 +111,41 @@ def write_round(installation, client, label):
     for number, codec in enumerate(CODECS):
         # Producers only compress a batch if that makes it smaller.
         long = f"{label} {codec} " * 50
-        batch = [{"key": codec, "value": long, "headers": [("round", label), ("null", None)]}, {"key": "tombstone", "value": None}, {"value": ""}]
-        assert not producer.produce("kafka", [{**row, "partition": number % 2} for row in batch], **{"compression.type": codec})
-        installation.run("produce", "native", "--partition", number % 2, "--compression", codec, "--key-separator", ":", "--empty-as-tombstone",
-                         "--header", f"round={label}", "--header", "null", lines=f"{codec}:{long}\ntombstone:\n")
+        batch = [
+            {"key": codec, "value": long, "headers": [("round", label), ("null", None)]},
+            {"key": "tombstone", "value": None},
+            {"value": ""},
+        ]
+        assert not producer.produce(
+            "kafka", [{**row, "partition": number % 2} for row in batch], **{"compression.type": codec}
+        )
+        installation.run(
+            "produce",
+            "native",
+            "--partition",
+            number % 2,
+            "--compression",
+            codec,
+            "--key-separator",
+            ":",
+            "--empty-as-tombstone",
+            "--header",
+            f"round={label}",
+            "--header",
+            "null",
+            lines=f"{codec}:{long}\ntombstone:\n",
+        )
 
     client.append("large", label.ljust(LARGE_BYTES, "."))
     client.append("trimmed", f"{label} 0", f"{label} 1")
     client.append("tiered", f"{label} 0", f"{label} 1")
-    client.append(contents.COMPACTED_TOPIC, ("overwritten", label), (label, "kept"), (f"deleted {label}", "value"), (f"deleted {label}", None))
+    client.append(
+        contents.COMPACTED_TOPIC,
+        ("overwritten", label),
+        (label, "kept"),
+        (f"deleted {label}", "value"),
+        (f"deleted {label}", None),
+    )
     client.commit(f"without-members-{label}", "kafka", 2)
 
     for protocol in (1, 2):
@@ -117,7 +161,9 @@ def write_round(installation, client, label):
 def compact(installation, client):
     """Waits until every node has rewritten a segment, which adds a generation to its name."""
     client.append(contents.COMPACTED_TOPIC, ("overwritten", "again"))
-    assert eventually(True, lambda: all(any(Path(node.data).glob("partitions/*/*-*.segment")) for node in installation.nodes))
+    assert eventually(
+        True, lambda: all(any(Path(node.data).glob("partitions/*/*-*.segment")) for node in installation.nodes)
+    )
 
 
 def outgrow_journal(client):
@@ -130,9 +176,13 @@ def outgrow_journal(client):
 
 def wait_for_followers(installation):
     """Waits until every replica has applied the filler, because a stop only writes applied batches into segments."""
+
     def end_offsets(node):
-        return tuple(json.loads(node.get(f"/api/v1/topics/{topic}/partitions/{partition}/records?limit=1")[1])["end_offset"]
-                     for topic, count in PARTITION_COUNTS.items() for partition in range(count))
+        return tuple(
+            json.loads(node.get(f"/api/v1/topics/{topic}/partitions/{partition}/records?limit=1")[1])["end_offset"]
+            for topic, count in PARTITION_COUNTS.items()
+            for partition in range(count)
+        )
 
     assert until(1, lambda: len({end_offsets(node) for node in installation.nodes})) == 1
 
@@ -151,12 +201,15 @@ def tier(client):
     def is_tiered():
         rows = [{"Name": "tiered", "Partitions": [{"Timestamp": EARLIEST_LOCAL}]}]
         return only(client.must(client.leader("tiered"), "ListOffsets", 9, ReplicaId=-1, Topics=rows), "Offset") > 0
+
     assert eventually(True, is_tiered)
 
 
 def write_idempotently(client):
     """Returns the last batch of an idempotent producer, and its offset."""
-    identity = contents.columns(client.must(client.any_node, "InitProducerId", 4, TransactionalId=None), "ProducerId", "ProducerEpoch")
+    identity = contents.columns(
+        client.must(client.any_node, "InitProducerId", 4, TransactionalId=None), "ProducerId", "ProducerEpoch"
+    )
     for sequence in range(3):
         batch = records.build([f"sequence {sequence}"], (*identity, sequence))
         assert client.produce("idempotent", batch) == (0, sequence)
@@ -167,36 +220,67 @@ def join_classic_group(client):
     """Returns the fields of the heartbeat of a static member, which has committed an offset."""
     route, member = client.coordinator("classic", OF_GROUP), {"GroupId": "classic", "GroupInstanceId": "instance"}
     topics = struct.pack(">h", 0) + wire.array([schemas.text("kafka")])
-    joined = client.must(route, "JoinGroup", 7, **member, SessionTimeoutMs=SESSION_MS, RebalanceTimeoutMs=SESSION_MS, ProtocolType="consumer",
-                         Protocols=[{"Name": "range", "Metadata": topics + struct.pack(">i", -1)}])
+    joined = client.must(
+        route,
+        "JoinGroup",
+        7,
+        **member,
+        SessionTimeoutMs=SESSION_MS,
+        RebalanceTimeoutMs=SESSION_MS,
+        ProtocolType="consumer",
+        Protocols=[{"Name": "range", "Metadata": topics + struct.pack(">i", -1)}],
+    )
     member |= {"MemberId": joined["MemberId"], "GenerationId": joined["GenerationId"]}
     assignment = topics + struct.pack(">iiii", 2, 0, 1, -1)
-    client.must(route, "SyncGroup", 4, **member, Assignments=[{"MemberId": member["MemberId"], "Assignment": assignment}])
+    client.must(
+        route, "SyncGroup", 4, **member, Assignments=[{"MemberId": member["MemberId"], "Assignment": assignment}]
+    )
     commit_as(client, member, member["GenerationId"], "kafka")
     return member
 
 
 def join_consumer_group(client):
     """Returns the fields of the heartbeat of a KIP-848 member, which has committed an offset."""
-    route, member = client.coordinator("consumer", OF_GROUP), {"GroupId": "consumer", "MemberId": "member", "MemberEpoch": 0}
+    route, member = (
+        client.coordinator("consumer", OF_GROUP),
+        {"GroupId": "consumer", "MemberId": "member", "MemberEpoch": 0},
+    )
     queues.Queue(client, "native", "consumer").configure({"consumer.session.timeout.ms": SESSION_MS})
     owned = []
 
     def is_assigned():
-        response = client.must(route, "ConsumerGroupHeartbeat", 1, **member, RackId="rack", RebalanceTimeoutMs=SESSION_MS,
-                               SubscribedTopicNames=["native"], TopicPartitions=owned)
+        response = client.must(
+            route,
+            "ConsumerGroupHeartbeat",
+            1,
+            **member,
+            RackId="rack",
+            RebalanceTimeoutMs=SESSION_MS,
+            SubscribedTopicNames=["native"],
+            TopicPartitions=owned,
+        )
         member["MemberEpoch"], was_assigned = response["MemberEpoch"], bool(owned)
         owned[:] = response["Assignment"]["TopicPartitions"] if response["Assignment"] else owned
         return was_assigned
+
     assert eventually(True, is_assigned)
     commit_as(client, member, member["MemberEpoch"], "native")
     return member
 
 
 def commit_as(client, member, generation, topic):
-    rows = [{"PartitionIndex": index, "CommittedOffset": 3 + index, "CommittedLeaderEpoch": 0, "CommittedMetadata": "note"} for index in (0, 1)]
-    client.must(client.coordinator(member["GroupId"], OF_GROUP), "OffsetCommit", 9, **member, GenerationIdOrMemberEpoch=generation,
-                Topics=[{"Name": topic, "Partitions": rows}])
+    rows = [
+        {"PartitionIndex": index, "CommittedOffset": 3 + index, "CommittedLeaderEpoch": 0, "CommittedMetadata": "note"}
+        for index in (0, 1)
+    ]
+    client.must(
+        client.coordinator(member["GroupId"], OF_GROUP),
+        "OffsetCommit",
+        9,
+        **member,
+        GenerationIdOrMemberEpoch=generation,
+        Topics=[{"Name": topic, "Partitions": rows}],
+    )
 
 
 def work_on_queue(client):
@@ -216,4 +300,10 @@ def open_transaction(client, protocol):
     producer, partition = Producer(client, protocol, f"open-{protocol}", timeout_ms=900_000).init(), protocol - 1
     producer.send("transactions", f"open {protocol}", partition=partition)
     producer.send_offset("pipeline", "native", 5, partition=partition)
-    return {"name": producer.name, "protocol": protocol, "id": producer.id, "epoch": producer.epoch, "partition": partition}
+    return {
+        "name": producer.name,
+        "protocol": protocol,
+        "id": producer.id,
+        "epoch": producer.epoch,
+        "partition": partition,
+    }

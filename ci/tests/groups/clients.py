@@ -1,4 +1,5 @@
 """The clients of the scenarios, and the processes of their members."""
+
 import functools
 import itertools
 import os
@@ -21,6 +22,7 @@ FAST = ["confluent-kafka", "confluent-kafka+consumer", NATIVE]
 
 def with_clients(names, long=()):
     """Returns the marker that runs a test with each of these clients. Those in `long` need --long."""
+
     def marks(name):
         if name not in FAST:
             yield pytest.mark.slow
@@ -31,7 +33,9 @@ def with_clients(names, long=()):
         if name in JAVA:
             yield pytest.mark.xdist_group(f"groups-{name}")
 
-    return pytest.mark.parametrize("client", [pytest.param(name, marks=list(marks(name))) for name in names], indirect=True)
+    return pytest.mark.parametrize(
+        "client", [pytest.param(name, marks=list(marks(name))) for name in names], indirect=True
+    )
 
 
 def has_native_port(options):

@@ -1,4 +1,5 @@
 """The fixtures of the tests of consumer groups."""
+
 import functools
 import re
 
@@ -10,9 +11,16 @@ from harness.group_host import SESSION_MS
 from .clients import MIXED, NATIVE, GroupClient, Library
 from .group import Group
 
-SETTINGS = {"group.initial.rebalance.delay.ms": "0", "group.consumer.session.timeout.ms": SESSION_MS,
-            "group.consumer.heartbeat.interval.ms": "500"}
-KAFKA_SETTINGS = {**SETTINGS, "group.consumer.min.session.timeout.ms": SESSION_MS, "group.consumer.min.heartbeat.interval.ms": "500"}
+SETTINGS = {
+    "group.initial.rebalance.delay.ms": "0",
+    "group.consumer.session.timeout.ms": SESSION_MS,
+    "group.consumer.heartbeat.interval.ms": "500",
+}
+KAFKA_SETTINGS = {
+    **SETTINGS,
+    "group.consumer.min.session.timeout.ms": SESSION_MS,
+    "group.consumer.min.heartbeat.interval.ms": "500",
+}
 
 
 @pytest.fixture(scope="module")
@@ -39,9 +47,11 @@ def library(module_testbed, broker):
 @pytest.fixture
 def new_client(library, testbed):
     """A function that returns the client with a name."""
+
     def new(name):
         parts = [NATIVE, "confluent-kafka+consumer"] if name == MIXED else [name]
         return GroupClient(name, [library(part) for part in parts], testbed)
+
     return new
 
 
@@ -60,12 +70,20 @@ def prefix(request, client):
 @pytest.fixture
 def new_group(client, admin, prefix, testbed):
     """A function that returns a group without members. Its first argument is topic -> number of partitions."""
+
     def new(topics, name="group", **settings):
-        group = Group(client, admin, f"{prefix}-{name}", {f"{prefix}-{topic}": count for topic, count in topics.items()}, **settings)
+        group = Group(
+            client,
+            admin,
+            f"{prefix}-{name}",
+            {f"{prefix}-{topic}": count for topic, count in topics.items()},
+            **settings,
+        )
         testbed.callback(group.end)
         if can_reset_twice(client, settings):
             admin.commit_zeros(group.name, group.topics)
         return group
+
     return new
 
 

@@ -1,4 +1,5 @@
 """A group under test: its members, its flow of records, and functions that wait for a condition."""
+
 import threading
 import time
 
@@ -22,8 +23,15 @@ class Flow:
 
     def __init__(self, kafka, topics, rate):
         self.topics, self.rate, self.ends, self.refused, self.stopping = dict(topics), rate, {}, [], threading.Event()
-        self.producer = confluent_kafka.Producer({**kafka.settings, "enable.idempotence": True, "linger.ms": 2, "message.timeout.ms": 120_000,
-                                                  "topic.metadata.refresh.interval.ms": 1000})
+        self.producer = confluent_kafka.Producer(
+            {
+                **kafka.settings,
+                "enable.idempotence": True,
+                "linger.ms": 2,
+                "message.timeout.ms": 120_000,
+                "topic.metadata.refresh.interval.ms": 1000,
+            }
+        )
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
 
@@ -75,8 +83,14 @@ class Group:
 
     def __init__(self, client, kafka, name, topics, flow=True, rate=RATE, **settings):
         self.client, self.kafka, self.name, self.topics = client, kafka, name, topics
-        self.settings = {"group": self.name, "topics": list(topics), "session_ms": SESSION_MS, "commit_ms": 200,
-                         "protocol": client.protocol, **settings}
+        self.settings = {
+            "group": self.name,
+            "topics": list(topics),
+            "session_ms": SESSION_MS,
+            "commit_ms": 200,
+            "protocol": client.protocol,
+            **settings,
+        }
         self.members, self.flow, self.hosts, self.ends = {}, None, {}, None
         if flow:
             for topic, partitions in topics.items():
@@ -165,6 +179,7 @@ class Group:
         """Waits until all partitions have an owner, the members' numbers of partitions differ by at most one, and the
         broker reports the same assignment.
         """
+
         def balanced():
             shares = self.shares()
             return shares is not None and shares[0] - shares[-1] <= 1
@@ -185,7 +200,9 @@ class Group:
         """Ends the flow and waits until all of its records are processed."""
         if self.ends is None:
             self.ends = self.flow.stop()
-        self.until(lambda: not ledger.missing(self.members.values(), self.ends), "everything that was produced is processed")
+        self.until(
+            lambda: not ledger.missing(self.members.values(), self.ends), "everything that was produced is processed"
+        )
 
     def close_all(self):
         """Makes all members leave at the same time."""
@@ -204,4 +221,8 @@ class Group:
 
     def faults(self, **rules):
         """Returns rule -> first fault, for the rules that the ledgers break."""
-        return {rule: fault for rule, fault in ledger.checked(list(self.members.values()), self.ends, **rules).items() if fault}
+        return {
+            rule: fault
+            for rule, fault in ledger.checked(list(self.members.values()), self.ends, **rules).items()
+            if fault
+        }

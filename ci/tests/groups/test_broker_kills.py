@@ -3,6 +3,7 @@ started again with the same data and port, while the members of its groups go on
 commit must be there, and no committed offset may go back. The groups must recover, and in the end every record must be
 processed. In a cluster, the coordinator of a group is killed, and all of this must hold before that node returns.
 """
+
 import random
 import time
 
@@ -24,7 +25,9 @@ DOWN_S_MAX = 0.5
 @only_if(lambda options: options.rounds and not options.bootstrap)
 def test_groups_keep_their_commits_and_recover(broker, admin, new_client, testbed, options, seed):
     groups = []
-    for index, name in enumerate(["confluent-kafka", MIXED if has_native_port(options) else "confluent-kafka+consumer"]):
+    for index, name in enumerate(
+        ["confluent-kafka", MIXED if has_native_port(options) else "confluent-kafka+consumer"]
+    ):
         groups.append(ChangingGroup(new_client(name), admin, random.Random(seed + index)))
         testbed.callback(groups[-1].end)
     for group in groups:

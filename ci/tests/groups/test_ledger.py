@@ -1,4 +1,5 @@
 """The rules of the members' ledgers, tried on planted faults and on correct histories."""
+
 import pytest
 
 from harness import group_ledger as ledger
@@ -37,40 +38,131 @@ HANDED_OVER = [*COMMITTED, owns(4)]
 
 # Title, members, whether no member was killed, and the titles of the expected faults.
 CASES = [
-    ("a handover in order", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 19), owns(9)), member("c", *OTHER)], True, set()),
-    ("a kill, and the uncommitted tail again",
-     [member("a", owns(1, A), read(2, 0, 9), acked(3, 10), read(4, 10, 12), died=5), member("b", owns(6, A), read(7, 10, 19)), member("c", *OTHER)],
-     False, set()),
-    ("the same where nobody was killed",
-     [member("a", owns(1, A), read(2, 0, 9), acked(3, 10), read(4, 10, 12), owns(5)), member("b", owns(6, A), read(7, 10, 19)), member("c", *OTHER)],
-     True, {"each record once"}),
-    ("a record was lost", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 11, 19)), member("c", *OTHER)], False,
-     {"none skipped", "every record processed"}),
-    ("a gap in the records of one member", [member("a", owns(1, A), read(2, 0, 9), read(3, 11, 19)), member("c", *OTHER)], False,
-     {"none skipped", "every record processed"}),
-    ("the end is missing", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 18)), member("c", *OTHER)], False,
-     {"every record processed"}),
-    ("nobody has a partition", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 19))], False, {"every record processed"}),
-    ("two owners at once", [member("a", owns(1, A), read(2, 0, 9), acked(3, 10), owns(6)), member("b", owns(5, A), read(7, 10, 19)),
-                            member("c", *OTHER)], True, {"no two owners"}),
-    ("an owner that never lets go", [member("a", owns(1, A), read(2, 0, 9), acked(3, 10)), member("b", owns(5, A), read(7, 10, 19)),
-                                     member("c", *OTHER)], True, {"no two owners"}),
-    ("a commit is forgotten", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 8, 19)), member("c", *OTHER)], False,
-     {"repeats only uncommitted records"}),
-    ("a record after the partition was given away",
-     [member("a", *HANDED_OVER, read(5, 10, 10)), member("b", owns(6, A), read(7, 11, 19)), member("c", *OTHER)], True, {"processed by its owner"}),
-    ("a member failed", [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 19), (9, "failed", {"why": "x"})), member("c", *OTHER)],
-     True, {"no member failed"}),
-    ("a late revocation in a closing member",
-     [member("a", *COMMITTED, closing(4), owns(6)), member("b", owns(5, A), read(7, 10, 19)), member("c", *OTHER)], True, set()),
-    ("a second owner before the first one closes",
-     [member("a", *COMMITTED, closing(6), owns(7)), member("b", owns(5, A), read(8, 10, 19)), member("c", *OTHER)], True, {"no two owners"}),
-    ("two owners beside a closing member",
-     [member("a", *COMMITTED, closing(4), owns(9)), member("b", owns(5, A), read(8, 10, 19)), member("c", *OTHER), member("d", owns(6, A), owns(7))],
-     True, {"no two owners"}),
-    ("a closing member processes a record",
-     [member("a", *COMMITTED, closing(4), read(6, 10, 10), owns(7)), member("b", owns(5, A), read(8, 11, 19)), member("c", *OTHER)],
-     True, {"processed by its owner"}),
+    (
+        "a handover in order",
+        [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 19), owns(9)), member("c", *OTHER)],
+        True,
+        set(),
+    ),
+    (
+        "a kill, and the uncommitted tail again",
+        [
+            member("a", owns(1, A), read(2, 0, 9), acked(3, 10), read(4, 10, 12), died=5),
+            member("b", owns(6, A), read(7, 10, 19)),
+            member("c", *OTHER),
+        ],
+        False,
+        set(),
+    ),
+    (
+        "the same where nobody was killed",
+        [
+            member("a", owns(1, A), read(2, 0, 9), acked(3, 10), read(4, 10, 12), owns(5)),
+            member("b", owns(6, A), read(7, 10, 19)),
+            member("c", *OTHER),
+        ],
+        True,
+        {"each record once"},
+    ),
+    (
+        "a record was lost",
+        [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 11, 19)), member("c", *OTHER)],
+        False,
+        {"none skipped", "every record processed"},
+    ),
+    (
+        "a gap in the records of one member",
+        [member("a", owns(1, A), read(2, 0, 9), read(3, 11, 19)), member("c", *OTHER)],
+        False,
+        {"none skipped", "every record processed"},
+    ),
+    (
+        "the end is missing",
+        [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 18)), member("c", *OTHER)],
+        False,
+        {"every record processed"},
+    ),
+    (
+        "nobody has a partition",
+        [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 10, 19))],
+        False,
+        {"every record processed"},
+    ),
+    (
+        "two owners at once",
+        [
+            member("a", owns(1, A), read(2, 0, 9), acked(3, 10), owns(6)),
+            member("b", owns(5, A), read(7, 10, 19)),
+            member("c", *OTHER),
+        ],
+        True,
+        {"no two owners"},
+    ),
+    (
+        "an owner that never lets go",
+        [
+            member("a", owns(1, A), read(2, 0, 9), acked(3, 10)),
+            member("b", owns(5, A), read(7, 10, 19)),
+            member("c", *OTHER),
+        ],
+        True,
+        {"no two owners"},
+    ),
+    (
+        "a commit is forgotten",
+        [member("a", *HANDED_OVER), member("b", owns(5, A), read(6, 8, 19)), member("c", *OTHER)],
+        False,
+        {"repeats only uncommitted records"},
+    ),
+    (
+        "a record after the partition was given away",
+        [member("a", *HANDED_OVER, read(5, 10, 10)), member("b", owns(6, A), read(7, 11, 19)), member("c", *OTHER)],
+        True,
+        {"processed by its owner"},
+    ),
+    (
+        "a member failed",
+        [
+            member("a", *HANDED_OVER),
+            member("b", owns(5, A), read(6, 10, 19), (9, "failed", {"why": "x"})),
+            member("c", *OTHER),
+        ],
+        True,
+        {"no member failed"},
+    ),
+    (
+        "a late revocation in a closing member",
+        [member("a", *COMMITTED, closing(4), owns(6)), member("b", owns(5, A), read(7, 10, 19)), member("c", *OTHER)],
+        True,
+        set(),
+    ),
+    (
+        "a second owner before the first one closes",
+        [member("a", *COMMITTED, closing(6), owns(7)), member("b", owns(5, A), read(8, 10, 19)), member("c", *OTHER)],
+        True,
+        {"no two owners"},
+    ),
+    (
+        "two owners beside a closing member",
+        [
+            member("a", *COMMITTED, closing(4), owns(9)),
+            member("b", owns(5, A), read(8, 10, 19)),
+            member("c", *OTHER),
+            member("d", owns(6, A), owns(7)),
+        ],
+        True,
+        {"no two owners"},
+    ),
+    (
+        "a closing member processes a record",
+        [
+            member("a", *COMMITTED, closing(4), read(6, 10, 10), owns(7)),
+            member("b", owns(5, A), read(8, 11, 19)),
+            member("c", *OTHER),
+        ],
+        True,
+        {"processed by its owner"},
+    ),
 ]
 
 

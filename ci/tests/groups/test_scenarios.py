@@ -1,4 +1,5 @@
 """The scenarios. Each one plays one or more groups of one client, and judges their ledgers."""
+
 import time
 
 import pytest
@@ -133,7 +134,9 @@ def test_groups_of_one_topic_are_independent(new_group, client):
     for group in (first, second, third):
         group.ends = first.ends
         group.drained()
-    assert [len(m.said("owns")) for group in (first, third) for m in group.members.values()] == quiet, "a group without a killed member rebalanced"
+    assert [len(m.said("owns")) for group in (first, third) for m in group.members.values()] == quiet, (
+        "a group without a killed member rebalanced"
+    )
 
     for group in (first, second, third):
         group.close_all()
@@ -161,8 +164,7 @@ def test_members_beyond_the_topics_are_idle(new_group, client):
 
 @with_clients(EACH, long=OTHERS)
 def test_fewer_members_read_all_topics(new_group, client, prefix):
-    """10 topics with one partition each, and 7 members: every topic has a reader. Two clients subscribe by a pattern.
-    """
+    """10 topics with one partition each, and 7 members: every topic has a reader. Two clients subscribe by a pattern."""
     topics = {f"t{n}": 1 for n in range(10)}
     by_pattern = {"pattern": f"^{prefix}-t[0-9]$"} if client.name in ("confluent-kafka", NATIVE) else {}
     group = new_group(topics, assignor="roundrobin", **by_pattern)
@@ -247,7 +249,9 @@ def test_a_static_member_keeps_its_partitions(new_group, client):
     """Static members get their old partitions back after a close and after a kill, and no other member notices."""
     group = new_group({"t": 6}, session_ms=20_000)
     # A member must return within its session, so its next process is ready before it leaves.
-    spare = {name: group.warmed(client.host(), name) for name in (["d", "e"] if client.protocol == "classic" else ["d"])}
+    spare = {
+        name: group.warmed(client.host(), name) for name in (["d", "e"] if client.protocol == "classic" else ["d"])
+    }
     group.start("a", instance=f"{group.name}-1")
     group.start("b", instance=f"{group.name}-2")
     group.start("c", instance=f"{group.name}-3")
@@ -306,7 +310,12 @@ def test_a_running_group_changes_its_protocol(new_group, client):
     group = new_group({"t": 6})
     group.start_all(["a", "b"])
     group.until_shared(3, 3)
-    for gone, new, protocol in (("a", "c", "consumer"), ("b", "d", "consumer"), ("c", "e", "classic"), ("d", "f", "classic")):
+    for gone, new, protocol in (
+        ("a", "c", "consumer"),
+        ("b", "d", "consumer"),
+        ("c", "e", "classic"),
+        ("d", "f", "classic"),
+    ):
         group.progressed()
         group.close(gone)
         group.start(new, protocol=protocol)
@@ -332,18 +341,25 @@ def test_the_group_tool_describes_resets_and_deletes(new_group, client, admin, t
 
     rows = tool.rows("--describe", "--group", group.name)
     owners = {m.name: sorted(m.owned()) for m in group.living()}
-    assert {name: sorted(f"{row['TOPIC']}/{row['PARTITION']}" for row in rows if row["CLIENT-ID"] == name) for name in owners} == owners
+    assert {
+        name: sorted(f"{row['TOPIC']}/{row['PARTITION']}" for row in rows if row["CLIENT-ID"] == name)
+        for name in owners
+    } == owners
     assert len(rows) == 3
     for row in rows:
         assert int(row["CURRENT-OFFSET"]) + int(row["LAG"]) == int(row["LOG-END-OFFSET"])
 
     rows = tool.rows("--describe", "--group", group.name, "--members")
-    assert {row["CLIENT-ID"]: int(row["#PARTITIONS"]) for row in rows} == {name: len(owned) for name, owned in owners.items()}
+    assert {row["CLIENT-ID"]: int(row["#PARTITIONS"]) for row in rows} == {
+        name: len(owned) for name, owned in owners.items()
+    }
     rows = tool.rows("--describe", "--group", group.name, "--state")
     assert [(row["STATE"], row["#MEMBERS"]) for row in rows] == [("Stable", "2")]
     assert group.name in tool.printed("--list").split()
     assert "GroupNotEmptyException" in tool.printed("--delete", "--group", group.name)
-    assert "inactive" in tool.printed("--reset-offsets", "--group", group.name, "--to-earliest", "--topic", topic, "--execute")
+    assert "inactive" in tool.printed(
+        "--reset-offsets", "--group", group.name, "--to-earliest", "--topic", topic, "--execute"
+    )
 
     group.drained()
     group.close_all()
@@ -354,9 +370,16 @@ def test_the_group_tool_describes_resets_and_deletes(new_group, client, admin, t
     assert tool.stored(group.name) == group.ends
     assert tool.reset(group.name, "--to-earliest", "--all-topics", "--dry-run") == dict.fromkeys(ends, 0)
     assert tool.offsets(group.name) == ends
-    for words, offset in ((["--to-earliest"], 0), (["--shift-by", "5"], 5), (["--to-offset", "7"], 7), (["--by-duration", "PT1H"], 0)):
+    for words, offset in (
+        (["--to-earliest"], 0),
+        (["--shift-by", "5"], 5),
+        (["--to-offset", "7"], 7),
+        (["--by-duration", "PT1H"], 0),
+    ):
         assert tool.reset(group.name, *words, "--all-topics", "--execute") == dict.fromkeys(ends, offset), words
-        assert {place: at for place, (at, _) in admin.committed(group.name).items()} == dict.fromkeys(ends, offset), words
+        assert {place: at for place, (at, _) in admin.committed(group.name).items()} == dict.fromkeys(ends, offset), (
+            words
+        )
 
     tool.printed("--delete-offsets", "--group", group.name, "--topic", f"{topic}:1")
     assert sorted(admin.committed(group.name)) == [f"{topic}/0", f"{topic}/2"]

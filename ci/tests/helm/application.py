@@ -1,4 +1,5 @@
 """An application inside Kubernetes: a stock client that only has its pod's network, DNS and mounted Secret."""
+
 import json
 import re
 import sys
@@ -26,9 +27,19 @@ class Application(Program):
         container = {key: node["containers"][0][key] for key in ("name", "image", "securityContext")}
         container.update(command=["sleep", "86400"], volumeMounts=[{"name": "kafka", "mountPath": "/etc/kafka-user"}])
         self.release.kubectl("delete", "pod", "shop", "--ignore-not-found")
-        self.kubernetes.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "shop", "namespace": self.release.namespace}, "spec": {
-            "securityContext": node["securityContext"], "terminationGracePeriodSeconds": 1, "containers": [container],
-            "volumes": [{"name": "kafka", "secret": {"secretName": "ouzel-user-shop"}}]}})
+        self.kubernetes.create(
+            {
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "metadata": {"name": "shop", "namespace": self.release.namespace},
+                "spec": {
+                    "securityContext": node["securityContext"],
+                    "terminationGracePeriodSeconds": 1,
+                    "containers": [container],
+                    "volumes": [{"name": "kafka", "secret": {"secretName": "ouzel-user-shop"}}],
+                },
+            }
+        )
         self.release.kubectl("wait", "--for=condition=Ready", "pod/shop", "--timeout=60s")
 
         self.pid = self.kubernetes.pid_of(self.release.all("pods")["shop"])
@@ -56,15 +67,24 @@ class Application(Program):
         [line] = self.ask()
         report = json.loads(line)
         self.acknowledged.update(report["acknowledged"])
-        print(f"{len(report['acknowledged'])} records; longest waits: {report['ack_s']:.2f} s to acknowledge, {report['delivery_s']:.2f} s to consume")
+        print(
+            f"{len(report['acknowledged'])} records; longest waits: {report['ack_s']:.2f} s to acknowledge, {report['delivery_s']:.2f} s to consume"
+        )
 
         assert report["acknowledged"] and not report["faults"], report["faults"]
-        assert stall_s_max is None or max(report["ack_s"], report["delivery_s"]) <= stall_s_max, "the client has stalled"
+        assert stall_s_max is None or max(report["ack_s"], report["delivery_s"]) <= stall_s_max, (
+            "the client has stalled"
+        )
 
     def kcat_flags(self, user):
         """Returns the flags with which kcat logs in, given the content of a user's Secret."""
-        settings = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": user["username"],
-                    "sasl.password": user["password"], "ssl.ca.location": self.kubernetes.write("ca.crt", user["ca.crt"])}
+        settings = {
+            "security.protocol": "SASL_SSL",
+            "sasl.mechanism": "SCRAM-SHA-256",
+            "sasl.username": user["username"],
+            "sasl.password": user["password"],
+            "ssl.ca.location": self.kubernetes.write("ca.crt", user["ca.crt"]),
+        }
         return [f"-X{key}={value}" for key, value in settings.items()]
 
     def kcat(self, user, *words, **options):
@@ -74,7 +94,9 @@ class Application(Program):
     def check_topic(self, read=None):
         """Checks that the whole topic still has each acknowledged record exactly once."""
         if read is None:
-            read = self.kcat(self.release.secret("ouzel-user-shop"), "-C", "-t", "orders", "-e", "-q", "-X", "fetch.wait.max.ms=10")
+            read = self.kcat(
+                self.release.secret("ouzel-user-shop"), "-C", "-t", "orders", "-e", "-q", "-X", "fetch.wait.max.ms=10"
+            )
         records = re.findall(r"^record-.*", read, re.MULTILINE)
         assert len(records) == len(set(records)), "a record is in the topic twice"
         assert not self.acknowledged - set(records), f"lost: {sorted(self.acknowledged - set(records))[:10]}"

@@ -3,6 +3,7 @@
 For each line on stdin, it waits for the records so far and prints a report about them as JSON, followed by `end`. The
 line `pause` also stops the producer.
 """
+
 import json
 import secrets
 import sys
@@ -15,9 +16,14 @@ from confluent_kafka import Consumer, Producer
 PARTITION_COUNT, ROUND_S, DRAIN_S_MAX = 6, 0.1, 90
 
 secret = Path(sys.argv[1])
-config = {"bootstrap.servers": (secret / "bootstrap-servers").read_text(), "security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256",
-          "sasl.username": (secret / "username").read_text(), "sasl.password": (secret / "password").read_text(),
-          "ssl.ca.location": str(secret / "ca.crt")}
+config = {
+    "bootstrap.servers": (secret / "bootstrap-servers").read_text(),
+    "security.protocol": "SASL_SSL",
+    "sasl.mechanism": "SCRAM-SHA-256",
+    "sasl.username": (secret / "username").read_text(),
+    "sasl.password": (secret / "password").read_text(),
+    "ssl.ca.location": str(secret / "ca.crt"),
+}
 prefix = f"record-{secrets.token_hex(4)}-"
 # The times at which each record was sent, acknowledged and consumed, by its number.
 sent, acknowledged, consumed, faults = [], {}, {}, []
@@ -67,12 +73,17 @@ def consume():
 
 def report(numbers):
     deadline = time.monotonic() + DRAIN_S_MAX
-    while (late := [number for number in numbers if number not in acknowledged or number not in consumed]) and time.monotonic() < deadline:
+    while (
+        late := [number for number in numbers if number not in acknowledged or number not in consumed]
+    ) and time.monotonic() < deadline:
         time.sleep(ROUND_S)
     longest = lambda times: max((times[number] - sent[number] for number in numbers if number in times), default=0)
-    return {"acknowledged": [f"{prefix}{number}" for number in numbers if number in acknowledged],
-            "faults": faults[:10] + [f"record {number} has not arrived" for number in late[:10]],
-            "ack_s": longest(acknowledged), "delivery_s": longest(consumed)}
+    return {
+        "acknowledged": [f"{prefix}{number}" for number in numbers if number in acknowledged],
+        "faults": faults[:10] + [f"record {number} has not arrived" for number in late[:10]],
+        "ack_s": longest(acknowledged),
+        "delivery_s": longest(consumed),
+    }
 
 
 threads = [threading.Thread(target=target) for target in (produce, consume)]

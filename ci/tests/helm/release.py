@@ -1,4 +1,5 @@
 """A release of the chart in its own namespace, operated with Helm and kubectl."""
+
 import base64
 import json
 import re
@@ -46,7 +47,17 @@ class Release:
 
     def cli_in(self, index):
         """Returns a client that runs the ouzel command in a pod."""
-        words = ["kubectl", "--namespace", self.namespace, "exec", "--stdin", f"ouzel-{index}", "--container=ouzel", "--", "ouzel"]
+        words = [
+            "kubectl",
+            "--namespace",
+            self.namespace,
+            "exec",
+            "--stdin",
+            f"ouzel-{index}",
+            "--container=ouzel",
+            "--",
+            "ouzel",
+        ]
         return Client(self.kubernetes.words(*words), f"ouzel.{self.namespace}.svc:9192")
 
     def ask(self, *words, index=0):
@@ -67,21 +78,29 @@ class Release:
 
     def containers(self):
         """Returns the id of each pod's container, which changes if the pod is replaced or its node restarts."""
-        return {name: pod["status"].get("containerStatuses", [{}])[0].get("containerID") for name, pod in self.pods().items()}
+        return {
+            name: pod["status"].get("containerStatuses", [{}])[0].get("containerID")
+            for name, pod in self.pods().items()
+        }
 
     def nodes(self, index=0):
         """Returns the members of the cluster by their ids."""
         return {node["id"]: node for node in self.ask("cluster", "moves", index=index)["nodes"]}
 
     def has_ring(self, name):
-        return "[io_uring]" in self.kubernetes.execute("ls", "-l", f"/proc/{self.kubernetes.pid_of(self.pods()[name])}/fd", status=None)
+        return "[io_uring]" in self.kubernetes.execute(
+            "ls", "-l", f"/proc/{self.kubernetes.pid_of(self.pods()[name])}/fd", status=None
+        )
 
     def settle(self, count):
         """Waits until this many pods are ready and up to date, and checks that their nodes make up a healthy cluster."""
+
         def counts():
             found = self.all("statefulsets")["ouzel"]
             is_current = found["status"].get("observedGeneration") == found["metadata"]["generation"]
-            return is_current and {found["status"].get(f"{kind}Replicas") for kind in ("ready", "updated")} | {len(self.pods())}
+            return is_current and {found["status"].get(f"{kind}Replicas") for kind in ("ready", "updated")} | {
+                len(self.pods())
+            }
 
         assert until({count}, counts, within_s=240, every_s=1) == {count}, self.kubectl("get", "pods")
         self.cli.execute("cluster", "status", "--wait", 60)

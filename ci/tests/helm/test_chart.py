@@ -1,4 +1,5 @@
 """Checks the chart without nodes: Helm renders sets of values, and Kubernetes validates the objects."""
+
 import json
 import os
 import re
@@ -20,38 +21,113 @@ OUTSIDE = {"enabled": True, "host": "kafka-{index}.example.com"}
 # The name of a set of values, the values, and texts that the objects must have.
 ACCEPTED = [
     ("the defaults", {}, ["kind: Secret", "type: RuntimeDefault"]),
-    ("one node without security", {
-        "replicas": 1, "security": {"enabled": False}, "rackLabel": "", "networkPolicy": {"enabled": False}, "updates": {"stopWaitSeconds": 0},
-        "disruptionBudget": {"enabled": False}, "serviceMonitor": {"enabled": True}, "podSecurityContext": {"fsGroup": None},
-    }, ["value: insecure", "kind: ServiceMonitor", "value: events-ouzel,events-ouzel.shop,"]),
-    ("a name of an ingress without security", {"security": {"enabled": False}, "settings": {"admin.hosts": "ouzel.example.com"}},
-     [".svc.cluster.local,ouzel.example.com\n"]),
-    ("an IPv6 address outside", {"replicas": 1, "external": {"enabled": True, "hosts": ["2001:db8::7"]}}, ["external=[2001:db8::7]:9094"]),
-    ("a Service for each pod", {"shards": 3}, ["name: events-ouzel-2\n", "port: 9195 }", "value: events-ouzel-$(INDEX).shop.svc.cluster.local,"]),
+    (
+        "one node without security",
+        {
+            "replicas": 1,
+            "security": {"enabled": False},
+            "rackLabel": "",
+            "networkPolicy": {"enabled": False},
+            "updates": {"stopWaitSeconds": 0},
+            "disruptionBudget": {"enabled": False},
+            "serviceMonitor": {"enabled": True},
+            "podSecurityContext": {"fsGroup": None},
+        },
+        ["value: insecure", "kind: ServiceMonitor", "value: events-ouzel,events-ouzel.shop,"],
+    ),
+    (
+        "a name of an ingress without security",
+        {"security": {"enabled": False}, "settings": {"admin.hosts": "ouzel.example.com"}},
+        [".svc.cluster.local,ouzel.example.com\n"],
+    ),
+    (
+        "an IPv6 address outside",
+        {"replicas": 1, "external": {"enabled": True, "hosts": ["2001:db8::7"]}},
+        ["external=[2001:db8::7]:9094"],
+    ),
+    (
+        "a Service for each pod",
+        {"shards": 3},
+        ["name: events-ouzel-2\n", "port: 9195 }", "value: events-ouzel-$(INDEX).shop.svc.cluster.local,"],
+    ),
     ("further arguments", {"extraArgs": ["--accept-loss"]}, ['"--linger=5","--accept-loss"]']),
-    ("a bucket", {"security": {"enabled": False}, "serviceAccountName": "events",
-                  "bucket": {"url": "s3://a/b", "endpoint": "https://s3.example.com", "existingSecret": "key"}},
-     ["value: s3://a/b", "secretName: key", 'serviceAccountName: "events"']),
-    ("a restore", {"bucket": {"url": "s3://a/b"}, "restore": {"enabled": True, "backup": 1234567, "cluster": "-abc", "withoutUsers": True}},
-     ['"--backup=1234567","--cluster=-abc","--without-users"']),
-    ("users", {"users": {"shop": {"passwordSecret": "mine"}}}, ["name: events-ouzel-user-shop", "path: passwords/shop"]),
-    ("no provisioning", {"provisioning": {"enabled": False}, "settings": {"rack": "a", "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/"}},
-     ["value: RULE:^CN=(.*)$$/$$1/"]),
-    ("twelve nodes on node ports", {"replicas": 12, "external": {"enabled": True, "type": "NodePort", "host": "example.com"}},
-     ["external=example.com:30105", "nodePort: 30105"]),
-    ("a list of hosts", {"external": {"enabled": True, "hosts": ["a.example", "192.0.2.7", "c.example", "spare.example"], "port": 443,
-                                      "annotations": {"address": "{host}"}}}, ["external=192.0.2.7:443", 'address: "c.example"']),
-    ("all other values", {
-        "replicas": 5, "image": {"repository": "example.com/ouzel", "tag": "1", "pullSecrets": [{"name": "registry"}]}, "shards": 8,
-        "storage": {"size": "1Ti", "className": "fast"}, "settings": {"log.retention.ms": 604800000, "auto.create.topics.enable": False},
-        "security": {"existingSecret": "mine", "tlsNames": ["kafka.example.com"]}, "spread": {"zones": "required", "hosts": "required"},
-        "external": {**OUTSIDE, "loadBalancerClass": "example.com/balancer", "loadBalancerSourceRanges": ["192.0.2.0/24"]},
-        "networkPolicy": {"clients": [], "admins": [{"namespaceSelector": {}}]}, "seccompProfile": "ouzel.json", "clusterDomain": "example",
-        "serviceMonitor": {"enabled": True, "secret": "login", "labels": {"release": "prometheus"}}, "podLabels": {"team": "7"},
-        "podAnnotations": {"note": "true"}, "nodeSelector": {"disk": "nvme"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high",
-        "extraEnv": [{"name": "OUZEL_LOG", "value": "debug"}], "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
-        "extraVolumeMounts": [{"name": "tls", "mountPath": "/etc/tls"}],
-    }, ['value: "604800000"', 'value: "false"', "DoNotSchedule", "release: prometheus"]),
+    (
+        "a bucket",
+        {
+            "security": {"enabled": False},
+            "serviceAccountName": "events",
+            "bucket": {"url": "s3://a/b", "endpoint": "https://s3.example.com", "existingSecret": "key"},
+        },
+        ["value: s3://a/b", "secretName: key", 'serviceAccountName: "events"'],
+    ),
+    (
+        "a restore",
+        {
+            "bucket": {"url": "s3://a/b"},
+            "restore": {"enabled": True, "backup": 1234567, "cluster": "-abc", "withoutUsers": True},
+        },
+        ['"--backup=1234567","--cluster=-abc","--without-users"'],
+    ),
+    (
+        "users",
+        {"users": {"shop": {"passwordSecret": "mine"}}},
+        ["name: events-ouzel-user-shop", "path: passwords/shop"],
+    ),
+    (
+        "no provisioning",
+        {
+            "provisioning": {"enabled": False},
+            "settings": {"rack": "a", "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/"},
+        },
+        ["value: RULE:^CN=(.*)$$/$$1/"],
+    ),
+    (
+        "twelve nodes on node ports",
+        {"replicas": 12, "external": {"enabled": True, "type": "NodePort", "host": "example.com"}},
+        ["external=example.com:30105", "nodePort: 30105"],
+    ),
+    (
+        "a list of hosts",
+        {
+            "external": {
+                "enabled": True,
+                "hosts": ["a.example", "192.0.2.7", "c.example", "spare.example"],
+                "port": 443,
+                "annotations": {"address": "{host}"},
+            }
+        },
+        ["external=192.0.2.7:443", 'address: "c.example"'],
+    ),
+    (
+        "all other values",
+        {
+            "replicas": 5,
+            "image": {"repository": "example.com/ouzel", "tag": "1", "pullSecrets": [{"name": "registry"}]},
+            "shards": 8,
+            "storage": {"size": "1Ti", "className": "fast"},
+            "settings": {"log.retention.ms": 604800000, "auto.create.topics.enable": False},
+            "security": {"existingSecret": "mine", "tlsNames": ["kafka.example.com"]},
+            "spread": {"zones": "required", "hosts": "required"},
+            "external": {
+                **OUTSIDE,
+                "loadBalancerClass": "example.com/balancer",
+                "loadBalancerSourceRanges": ["192.0.2.0/24"],
+            },
+            "networkPolicy": {"clients": [], "admins": [{"namespaceSelector": {}}]},
+            "seccompProfile": "ouzel.json",
+            "clusterDomain": "example",
+            "serviceMonitor": {"enabled": True, "secret": "login", "labels": {"release": "prometheus"}},
+            "podLabels": {"team": "7"},
+            "podAnnotations": {"note": "true"},
+            "nodeSelector": {"disk": "nvme"},
+            "tolerations": [{"operator": "Exists"}],
+            "priorityClassName": "high",
+            "extraEnv": [{"name": "OUZEL_LOG", "value": "debug"}],
+            "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
+            "extraVolumeMounts": [{"name": "tls", "mountPath": "/etc/tls"}],
+        },
+        ['value: "604800000"', 'value: "false"', "DoNotSchedule", "release: prometheus"],
+    ),
 ]
 # Values, and a part of the error.
 REFUSED = [
@@ -81,8 +157,17 @@ REFUSED = [
 def helm(action, values, *words, program=install.HELM, **options):
     """Runs a Helm command that needs no cluster. `values` is a dict, or YAML."""
     text = values if isinstance(values, str) else json.dumps(values)
-    return execute(os.path.join(install.Installed().conda(*program), "helm"), action, *words, CHART, "--namespace=shop", "--values=-",
-                   stdin=None, input=text, **options)
+    return execute(
+        os.path.join(install.Installed().conda(*program), "helm"),
+        action,
+        *words,
+        CHART,
+        "--namespace=shop",
+        "--values=-",
+        stdin=None,
+        input=text,
+        **options,
+    )
 
 
 def test_the_chart_names_the_image_of_this_version():
@@ -90,7 +175,9 @@ def test_the_chart_names_the_image_of_this_version():
     assert f"\nappVersion: {version}\n" in install.contents(f"{command.ROOT}/{CHART}/Chart.yaml")
 
 
-@pytest.mark.parametrize(("values", "texts"), [pytest.param(values, texts, id=name) for name, values, texts in ACCEPTED])
+@pytest.mark.parametrize(
+    ("values", "texts"), [pytest.param(values, texts, id=name) for name, values, texts in ACCEPTED]
+)
 def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(kubernetes, testbed, values, texts):
     for program in (HELM_3, install.HELM):
         helm("lint", values, "--strict", program=program)

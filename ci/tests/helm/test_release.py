@@ -1,4 +1,5 @@
 """The life of a secure release, with a stock client running inside Kubernetes. Each test builds on the one before."""
+
 import json
 import re
 import time
@@ -17,11 +18,13 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
 SHOP_ACLS = [{"preset": "producer", "topic": "orders"}, {"preset": "consumer", "topic": "orders", "group": "billing"}]
 VALUES = {
-    "seccompProfile": "ouzel.json", "settings": {"num.partitions": 4},
+    "seccompProfile": "ouzel.json",
+    "settings": {"num.partitions": 4},
     "topics": {"orders": {"partitions": 6, "replicationFactor": 3}},
     "users": {"shop": {"acls": SHOP_ACLS, "quota": {"produce": "10MiB"}}},
     "external": {"enabled": True, "host": "198.51.100.1{index}"},
-    "serviceMonitor": {"enabled": True}, "networkPolicy": {"admins": [{"podSelector": {}}]},
+    "serviceMonitor": {"enabled": True},
+    "networkPolicy": {"admins": [{"podSelector": {}}]},
 }
 
 
@@ -51,7 +54,9 @@ def application(module_testbed, shared_release):
 def read_outside(application, bootstrap):
     """Checks the whole topic from a host outside Kubernetes. Returns the addresses of the brokers that it sees."""
     flags = [*application.kcat_flags(application.release.secret("ouzel-user-shop")), "-X", "fetch.wait.max.ms=10", "-q"]
-    kcat = lambda *words: application.kubernetes.execute("ip", "netns", "exec", "outside", "timeout", 60, "kcat", "-b", bootstrap, *flags, *words)
+    kcat = lambda *words: application.kubernetes.execute(
+        "ip", "netns", "exec", "outside", "timeout", 60, "kcat", "-b", bootstrap, *flags, *words
+    )
     application.check_topic(kcat("-C", "-t", "orders", "-e"))
     return set(re.findall(r"broker \d+ at (\S+)", kcat("-L")))
 
@@ -61,9 +66,21 @@ def apply_with_load_balancers(release, replicas):
     with ThreadPoolExecutor() as pool:
         upgrade = pool.submit(release.apply, replicas=replicas)
         for index in range(replicas):
-            name, status = f"ouzel-external-{index}", {"status": {"loadBalancer": {"ingress": [{"ip": f"198.51.100.1{index}"}]}}}
+            name, status = (
+                f"ouzel-external-{index}",
+                {"status": {"loadBalancer": {"ingress": [{"ip": f"198.51.100.1{index}"}]}}},
+            )
             until(True, lambda: upgrade.done() or name in release.all("services"), every_s=1)
-            release.kubectl("patch", "service", name, "--subresource=status", "--type=merge", "--patch", json.dumps(status), status=None)
+            release.kubectl(
+                "patch",
+                "service",
+                name,
+                "--subresource=status",
+                "--type=merge",
+                "--patch",
+                json.dumps(status),
+                status=None,
+            )
         return upgrade.result()
 
 
@@ -76,15 +93,24 @@ def test_an_install_forms_a_secure_cluster_that_an_application_can_use_with_its_
     assert [node["rack"] for node in release.ask("cluster", "status")["nodes"]] == [ZONE] * 3
     assert all(map(release.has_ring, release.pods())), "a node runs without io_uring"
     assert release.secret("ouzel-ca")["ca.crt"] == release.secret("ouzel-user-shop")["ca.crt"]
-    assert release.ask("profile", "export", "--for", "java")["password"] == release.secret("ouzel-user-admin")["password"]
+    assert (
+        release.ask("profile", "export", "--for", "java")["password"] == release.secret("ouzel-user-admin")["password"]
+    )
     shop = release.secret("ouzel-user-shop")
     assert f'username="shop" password="{shop["password"]}"' in shop["client.properties"]
 
 
 def test_commands_in_a_pod_see_the_settings_of_its_node(release):
     settings = {key: setting["value"] for key, setting in release.ask("config", index=1).items()}
-    assert (settings["node.id"], settings["shards"], settings["rack"], settings["num.partitions"]) == ("1", "2", ZONE, "4"), settings
-    assert "external=198.51.100.11:9094" in settings["advertise"] and settings["token.file"] == "/etc/ouzel-token/token", settings
+    assert (settings["node.id"], settings["shards"], settings["rack"], settings["num.partitions"]) == (
+        "1",
+        "2",
+        ZONE,
+        "4",
+    ), settings
+    assert (
+        "external=198.51.100.11:9094" in settings["advertise"] and settings["token.file"] == "/etc/ouzel-token/token"
+    ), settings
     assert "s3://ouzel/tests" in release.cli.execute("doctor")
     assert "ssl.ca.location=/tmp/ouzel-ca.pem" in release.cli.execute("profile", "export", "--for", "librdkafka")
 
@@ -96,37 +122,64 @@ def test_a_client_outside_reaches_each_pod_through_its_load_balancer(release, ap
 def test_the_service_monitor_can_scrape_each_pod(release):
     monitor = release.all("servicemonitors")["ouzel"]["spec"]
     [endpoint], selector = monitor["endpoints"], monitor["selector"]["matchLabels"]
-    [service] = [one["spec"] for one in release.all("services").values() if selector.items() <= one["metadata"]["labels"].items()]
+    [service] = [
+        one["spec"] for one in release.all("services").values() if selector.items() <= one["metadata"]["labels"].items()
+    ]
     [port] = [one["targetPort"] for one in service["ports"] if one["name"] == endpoint["port"]]
     value_of = lambda reference: release.secret(reference["name"])[reference["key"]]
-    tls, login = endpoint["tlsConfig"], ":".join(value_of(endpoint["basicAuth"][part]) for part in ("username", "password"))
+    tls, login = (
+        endpoint["tlsConfig"],
+        ":".join(value_of(endpoint["basicAuth"][part]) for part in ("username", "password")),
+    )
     ca = release.kubernetes.write("prometheus.crt", value_of(tls["ca"]["secret"]))
 
     for pod in release.pods().values():
-        metrics = release.kubernetes.execute("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", ca,
-                                             "--resolve", f"{tls['serverName']}:{port}:{pod['status']['podIP']}",
-                                             f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}")
+        metrics = release.kubernetes.execute(
+            "curl",
+            "--silent",
+            "--fail-with-body",
+            "--user",
+            login,
+            "--cacert",
+            ca,
+            "--resolve",
+            f"{tls['serverName']}:{port}:{pod['status']['podIP']}",
+            f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}",
+        )
         assert "\nouzel_cluster_healthy " in metrics, metrics[:500]
 
 
 def test_users_and_topics_follow_the_values_without_a_restart(release, application):
     before, shop = release.containers(), release.secret("ouzel-user-shop")
-    can_write = lambda user, topic: "failed" not in application.kcat(user, "-P", "-t", topic, stdin=None, input="x\n", status=None).lower()
+    can_write = lambda user, topic: (
+        "failed" not in application.kcat(user, "-P", "-t", topic, stdin=None, input="x\n", status=None).lower()
+    )
     can_log_in = lambda user: "brokers:" in application.kcat(user, "-L", "-m", 2, status=None)
     clicks = lambda: release.ask("topic", "describe", "clicks")
     release.cli.execute("user", "create", "manual")
     release.kubectl("create", "secret", "generic", "chosen", "--from-literal=password=my own password")
 
-    release.apply(topics={"clicks": {"partitions": 1, "config": {"retention.ms": "1d"}}}, users={
-        "web": {"name": "Web_App", "acls": [{"preset": "producer", "topicPrefix": "click"}], "quota": {"consume": 1_000_000}},
-        "batch": {"passwordSecret": "chosen"}, "everyone": {"name": "*", "quota": {"produce": "50MiB"}}})
+    release.apply(
+        topics={"clicks": {"partitions": 1, "config": {"retention.ms": "1d"}}},
+        users={
+            "web": {
+                "name": "Web_App",
+                "acls": [{"preset": "producer", "topicPrefix": "click"}],
+                "quota": {"consume": 1_000_000},
+            },
+            "batch": {"passwordSecret": "chosen"},
+            "everyone": {"name": "*", "quota": {"produce": "50MiB"}},
+        },
+    )
     web = release.secret("ouzel-user-web")
     assert can_write(web, "clicks") and not can_write(web, "orders")
     assert can_log_in({**release.secret("ouzel-user-batch"), "password": "my own password"})
     assert len(release.ask("quota", "list")["quotas"]) == 3 and clicks()["configs"]["retention.ms"] == "86400000"
 
-    release.apply(topics={"clicks": {"partitions": 2, "config": {"retention.ms": None}}},
-                  users={"web": {"passwordVersion": 1, "acls": [{"operation": "describe", "topic": "clicks"}]}, "batch": None})
+    release.apply(
+        topics={"clicks": {"partitions": 2, "config": {"retention.ms": None}}},
+        users={"web": {"passwordVersion": 1, "acls": [{"operation": "describe", "topic": "clicks"}]}, "batch": None},
+    )
     new_web = release.secret("ouzel-user-web")
     assert not can_log_in(web) and can_log_in(new_web) and not can_write(new_web, "clicks")
     assert len(clicks()["partitions"]) == 2 and clicks()["configs"]["retention.ms"] == "604800000"
@@ -139,15 +192,19 @@ def test_users_and_topics_follow_the_values_without_a_restart(release, applicati
     application.check()
 
 
-@pytest.mark.parametrize(("mistake", "error"), [
-    ({"image": {"tag": "absent"}, "updates": {"beginWaitSeconds": 10}}, "ouzel-check"),
-    ({"settings": {"num.partitons": 6}}, "did you mean `num.partitions`"),
-    ({"extraArgs": ["--no-such-flag"]}, "--no-such-flag"),
-    ({"users": {"shop": {"acls": [{"preset": "consumer", "topic": "orders"}]}}}, "users.shop: acls[0]"),
-    ({"users": {"shop": {"passwordSecret": "absent"}}}, "create the Secret absent"),
-    ({"bucket": {"url": "s3://absent/ouzel"}}, "cannot use the bucket"),
-    ({"storage": {"className": "fast"}}, "cannot change its class"),
-], ids=["tag", "setting", "flag", "acl", "secret", "bucket", "class"])
+@pytest.mark.parametrize(
+    ("mistake", "error"),
+    [
+        ({"image": {"tag": "absent"}, "updates": {"beginWaitSeconds": 10}}, "ouzel-check"),
+        ({"settings": {"num.partitons": 6}}, "did you mean `num.partitions`"),
+        ({"extraArgs": ["--no-such-flag"]}, "--no-such-flag"),
+        ({"users": {"shop": {"acls": [{"preset": "consumer", "topic": "orders"}]}}}, "users.shop: acls[0]"),
+        ({"users": {"shop": {"passwordSecret": "absent"}}}, "create the Secret absent"),
+        ({"bucket": {"url": "s3://absent/ouzel"}}, "cannot use the bucket"),
+        ({"storage": {"className": "fast"}}, "cannot change its class"),
+    ],
+    ids=["tag", "setting", "flag", "acl", "secret", "bucket", "class"],
+)
 def test_a_mistake_is_rejected_before_any_pod_stops(release, mistake, error):
     before = release.containers()
     output = release.apply(**mistake, status=1)
@@ -171,7 +228,9 @@ def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release, applicat
     # With the factor in the values, the check would reject the upgrade before the cluster is asked.
     output = release.apply(replicas=1, topics={"orders": {"replicationFactor": None}}, status=1)
     assert "has 3 replicas" in output, output
-    assert release.containers() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
+    assert release.containers() == before and not any(node["departure"] for node in release.nodes().values()), (
+        release.nodes()
+    )
     application.check()
 
 
@@ -215,16 +274,24 @@ def test_a_rollback_removes_a_node_although_it_is_dead(release, application):
     application.check(stall_s_max=None)
 
 
-def test_an_upgrade_corrects_the_mistake_that_has_stalled_the_last_one_and_restarts_one_pod_at_a_time(release, application):
+def test_an_upgrade_corrects_the_mistake_that_has_stalled_the_last_one_and_restarts_one_pod_at_a_time(
+    release, application
+):
     before = release.containers()
     release.apply("--timeout=20s", resources={"requests": {"cpu": 1000}}, status=1)
     assert release.pods()["ouzel-2"]["status"]["phase"] == "Pending"
 
-    release.kubectl("create", "secret", "generic", "mine", f"--from-literal=token={release.secret('ouzel-token')['token']}")
+    release.kubectl(
+        "create", "secret", "generic", "mine", f"--from-literal=token={release.secret('ouzel-token')['token']}"
+    )
     ready_counts = set()
     with ThreadPoolExecutor() as pool:
-        upgrade = pool.submit(release.apply, security={"existingSecret": "mine"}, settings={"num.partitions": None, "log.retention.ms": "30d"},
-                              external={"type": "NodePort", "host": IPV4.node})
+        upgrade = pool.submit(
+            release.apply,
+            security={"existingSecret": "mine"},
+            settings={"num.partitions": None, "log.retention.ms": "30d"},
+            external={"type": "NodePort", "host": IPV4.node},
+        )
         while not upgrade.done():
             ready_counts.add(release.all("statefulsets")["ouzel"]["status"].get("readyReplicas"))
             time.sleep(1)
@@ -242,14 +309,20 @@ def test_a_deleted_pod_does_not_stall_the_client_while_dns_has_its_old_address(r
     release.kubectl("delete", "pod", "ouzel-1")
     release.settle(3)
     # The client would only dial a stale address once the node leads partitions again.
-    leads = lambda: any(partition["leader"] == 1 for partition in release.ask("topic", "describe", "orders")["partitions"])
+    leads = lambda: any(
+        partition["leader"] == 1 for partition in release.ask("topic", "describe", "orders")["partitions"]
+    )
     assert until(True, leads, every_s=1), "node 1 doesn't lead again"
     application.check()
 
 
 def test_nothing_else_may_stop_while_a_node_is_down(release, application):
-    eviction = release.kubernetes.write("eviction.json", {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ouzel-2"}})
-    evict = lambda: release.kubectl("create", "--raw=/api/v1/namespaces/shop/pods/ouzel-2/eviction?dryRun=All", "-f", eviction, status=None)
+    eviction = release.kubernetes.write(
+        "eviction.json", {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ouzel-2"}}
+    )
+    evict = lambda: release.kubectl(
+        "create", "--raw=/api/v1/namespaces/shop/pods/ouzel-2/eviction?dryRun=All", "-f", eviction, status=None
+    )
     assert until(True, lambda: "Success" in evict()), evict()
     release.take_down(1)
     assert until(True, lambda: "disruption budget" in evict()), evict()
@@ -260,7 +333,9 @@ def test_nothing_else_may_stop_while_a_node_is_down(release, application):
     assert "node 1 is down" in output, output
     assert release.nodes()[2]["live"] and release.containers() == before, "the preStop hook hasn't waited for node 1"
     release.bring_up(1)
-    assert until(True, lambda: release.containers().get("ouzel-2") != before["ouzel-2"], every_s=1), "the preStop hook still waits"
+    assert until(True, lambda: release.containers().get("ouzel-2") != before["ouzel-2"], every_s=1), (
+        "the preStop hook still waits"
+    )
     release.settle(3)
     application.check(stall_s_max=None)
 

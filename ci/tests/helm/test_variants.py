@@ -1,4 +1,5 @@
 """Releases that differ too much from the usual one to be a step in its life."""
+
 import json
 import re
 
@@ -14,11 +15,24 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
 
 def test_a_single_node_without_security_runs_on_epoll_and_grows_to_three(kubernetes):
-    profile = {"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["io_uring_setup"], "action": "SCMP_ACT_ERRNO"}]}
+    profile = {
+        "defaultAction": "SCMP_ACT_ALLOW",
+        "syscalls": [{"names": ["io_uring_setup"], "action": "SCMP_ACT_ERRNO"}],
+    }
     kubernetes.write("lib/kubelet/seccomp/without-io-uring.json", profile)
-    release = Release(kubernetes, "small", {
-        "replicas": 1, "shards": 1, "security": {"enabled": False}, "rackLabel": "absent", "seccompProfile": "without-io-uring.json",
-        "settings": {"auto.create.topics.enable": False, "num.partitions": 2}, "topics": {"clicks": {}}})
+    release = Release(
+        kubernetes,
+        "small",
+        {
+            "replicas": 1,
+            "shards": 1,
+            "security": {"enabled": False},
+            "rackLabel": "absent",
+            "seccompProfile": "without-io-uring.json",
+            "settings": {"auto.create.topics.enable": False, "num.partitions": 2},
+            "topics": {"clicks": {}},
+        },
+    )
     release.apply()
     assert not release.has_ring("ouzel-0") and "seccompProfile" in release.kubectl("logs", "ouzel-0")
     assert len(release.ask("topic", "describe", "clicks")["partitions"]) == 2
@@ -27,7 +41,9 @@ def test_a_single_node_without_security_runs_on_epoll_and_grows_to_three(kuberne
     release.apply(replicas=3)
     release.settle(3)
     release.cli.go_on()
-    assert until(True, lambda: all(node["copies"] >= 8 for node in release.nodes().values()), every_s=1), release.nodes()
+    assert until(True, lambda: all(node["copies"] >= 8 for node in release.nodes().values()), every_s=1), (
+        release.nodes()
+    )
     release.uninstall()
 
 
@@ -51,7 +67,11 @@ def test_an_upgrade_corrects_a_first_install_in_which_no_pod_could_start(kuberne
 
 
 def test_a_single_node_keeps_its_users_right_through_failed_upgrades_and_a_restore(kubernetes, add_bucket):
-    release = Release(kubernetes, "single", {"replicas": 1, "shards": 1, "users": {"shop": {}, "old": {}}, "topics": {"orders": {"partitions": 1}}})
+    release = Release(
+        kubernetes,
+        "single",
+        {"replicas": 1, "shards": 1, "users": {"shop": {}, "old": {}}, "topics": {"orders": {"partitions": 1}}},
+    )
     add_bucket(release)
     release.apply()
     password = release.secret("ouzel-user-shop")["password"]
@@ -59,9 +79,18 @@ def test_a_single_node_keeps_its_users_right_through_failed_upgrades_and_a_resto
     release.apply("--force-replace", "--server-side=false", users={"old": None})
 
     # Without waiting for the pod, Helm starts the provisioning Job, which then waits for the node with the wrong values.
-    release.apply("--wait=hookOnly", "--timeout=20s", "--server-side=false", resources={"requests": {"cpu": 1000}},
-                  topics={"orders": {"partitions": 60}}, status=1)
-    assert until("Pending", lambda: release.pods().get("ouzel-0", {}).get("status", {}).get("phase"), every_s=1) == "Pending"
+    release.apply(
+        "--wait=hookOnly",
+        "--timeout=20s",
+        "--server-side=false",
+        resources={"requests": {"cpu": 1000}},
+        topics={"orders": {"partitions": 60}},
+        status=1,
+    )
+    assert (
+        until("Pending", lambda: release.pods().get("ouzel-0", {}).get("status", {}).get("phase"), every_s=1)
+        == "Pending"
+    )
     release.helm("rollback", "ouzel", 2, "--wait")
     assert len(release.ask("topic", "describe", "orders")["partitions"]) == 1
 
@@ -84,7 +113,9 @@ def test_the_application_of_the_guide_works_in_a_cluster_that_only_has_ipv6(test
     assert expected in output, output
 
     # The test has another image, and a namespace with the strictest Pod Security Standard.
-    job = json.loads(release.kubectl("create", "--dry-run=client", "--output=json", "--filename=-", stdin=None, input=manifest))
+    job = json.loads(
+        release.kubectl("create", "--dry-run=client", "--output=json", "--filename=-", stdin=None, input=manifest)
+    )
     pod, node = job["spec"]["template"]["spec"], release.pods()["ouzel-0"]["spec"]
     pod["securityContext"] = node["securityContext"]
     pod["containers"][0].update({key: node["containers"][0][key] for key in ("image", "securityContext")})

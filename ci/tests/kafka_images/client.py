@@ -1,6 +1,7 @@
 """Writes a record to each partition of a topic, and reads the records in a group. Prints the advertised addresses and
 the number of records that it has read. Arguments: the settings of librdkafka as JSON, the topic, and a name.
 """
+
 import json
 import sys
 import time
@@ -16,7 +17,9 @@ partitions = metadata.topics[topic].partitions
 for partition in partitions:
     producer.produce(topic, name, partition=partition)
 producer.flush(WITHIN_S)
-consumer = confluent_kafka.Consumer({**settings, "group.id": name, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50})
+consumer = confluent_kafka.Consumer(
+    {**settings, "group.id": name, "auto.offset.reset": "earliest", "fetch.wait.max.ms": 50}
+)
 consumer.subscribe([topic])
 read, end = set(), time.monotonic() + WITHIN_S
 while len(read) < len(partitions) and time.monotonic() < end:

@@ -1,4 +1,5 @@
 """Each test runs in namespaces of its own. These are the host, which knows no names of containers."""
+
 import concurrent.futures
 import contextlib
 import json
@@ -48,11 +49,18 @@ def check(testbed, binary, file):
 
     def client(place, addresses, enter):
         settings = {"bootstrap.servers": addresses[0], "broker.address.family": "v4", **project.login}
-        done = subprocess.run([*enter, sys.executable, CLIENT, json.dumps(settings), TOPIC, place], capture_output=True, text=True, timeout=150)
+        done = subprocess.run(
+            [*enter, sys.executable, CLIENT, json.dumps(settings), TOPIC, place],
+            capture_output=True,
+            text=True,
+            timeout=150,
+        )
         found = done.stderr if done.returncode else json.loads(done.stdout)
         # For an empty advertised host, the asked node names the address that the client has connected to.
         found = json.loads(json.dumps(found).replace(nodes[0].interface.ip, nodes[0].name))
-        assert found == [list(addresses), PARTITIONS], f"a client {place} gets {', '.join(addresses)}, and reads its records"
+        assert found == [list(addresses), PARTITIONS], (
+            f"a client {place} gets {', '.join(addresses)}, and reads its records"
+        )
 
     places = [("in a container", file.inside, project.enter_client), ("on the host", file.outside, [])]
     with concurrent.futures.ThreadPoolExecutor() as pool:
@@ -61,9 +69,13 @@ def check(testbed, binary, file):
     for node in nodes:
         log = Path(node.log).read_text()
         counts = {name: len(re.findall(rf"\b{name}\b", log)) for name in file.services[node.name]}
-        assert {name: count for name, count in counts.items() if count != 1} == {}, f"the log of {node.name} names each variable once"
+        assert {name: count for name, count in counts.items() if count != 1} == {}, (
+            f"the log of {node.name} names each variable once"
+        )
         data_dir = "tmp/kraft-combined-logs" if "KAFKA_LOG_DIRS" in counts else "lib/ouzel"
-        assert (node.directory / data_dir / "node-state").exists() and "a-secret" not in log, f"its data are in {data_dir}"
+        assert (node.directory / data_dir / "node-state").exists() and "a-secret" not in log, (
+            f"its data are in {data_dir}"
+        )
 
 
 class Project:
@@ -71,15 +83,30 @@ class Project:
 
     def __init__(self, file, binary, directory, interfaces):
         self.file, self.binary, self.hosts = file, binary, directory / "hosts"
-        self.hosts.write_text("127.0.0.1 localhost\n" + "".join(f"{at.ip} {name}\n" for name, at in zip(file.services, interfaces)))
+        self.hosts.write_text(
+            "127.0.0.1 localhost\n" + "".join(f"{at.ip} {name}\n" for name, at in zip(file.services, interfaces))
+        )
         self.token = Path(logins.create_token(binary, str(directory / "token"))) if file.is_secure else None
         self.login = logins.admin_of(binary, str(self.token)).librdkafka() if self.token else {}
-        self.nodes = [Node(self, name, directory / name, interface) for name, interface in zip(file.services, interfaces)]
+        self.nodes = [
+            Node(self, name, directory / name, interface) for name, interface in zip(file.services, interfaces)
+        ]
         self.enter_client = self.enter("client", directory, interfaces[-1], ENTER)
 
     def enter(self, name, directory, interface, script):
         """Returns the words before a command that runs in a container."""
-        return [*interface.enter, "unshare", "--mount", "--uts", "sh", "-ec", f'{script}; exec "$@"', directory, name, self.hosts]
+        return [
+            *interface.enter,
+            "unshare",
+            "--mount",
+            "--uts",
+            "sh",
+            "-ec",
+            f'{script}; exec "$@"',
+            directory,
+            name,
+            self.hosts,
+        ]
 
 
 class Node(Program):
@@ -95,17 +122,29 @@ class Node(Program):
         if project.token:
             logins.write_secret(str(directory / "lib/token"), project.token.read_text())
             variables["OUZEL_TOKEN_FILE"] = "/var/lib/token"
-        self.ouzel = [*project.enter(name, directory, interface, f"{ENTER}; {AS_IMAGE}"), project.binary, "setpriv", "--pdeathsig", "KILL",
-                      "env", "-i", *(f"{key}={value}" for key, value in variables.items()), "/var/lib/program"]
+        self.ouzel = [
+            *project.enter(name, directory, interface, f"{ENTER}; {AS_IMAGE}"),
+            project.binary,
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            "env",
+            "-i",
+            *(f"{key}={value}" for key, value in variables.items()),
+            "/var/lib/program",
+        ]
         super().__init__([*self.ouzel, "serve"], directory / "log")
 
     def run(self, *words):
-        return subprocess.run([*self.ouzel, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True).stdout.strip()
+        return subprocess.run(
+            [*self.ouzel, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        ).stdout.strip()
 
 
 @contextlib.contextmanager
 def published(port, target):
     """Forwards a port of the host to a container, as Docker's proxy does."""
+
     def copy(source, sink):
         with contextlib.suppress(OSError):
             while data := source.recv(65536):

@@ -1,4 +1,5 @@
 """The command line with a token, and with profiles of its own."""
+
 import os
 import subprocess
 
@@ -15,10 +16,17 @@ def ouzel(testbed):
     os.environ["XDG_CONFIG_HOME"] = testbed.directory
 
     def run(line, status=0, text="x\n"):
-        done = subprocess.run([testbed.binary, *line.split()], input=text, capture_output=True, text=True, cwd=testbed.directory,
-                              timeout=brokers.COMMAND_WITHIN_S)
+        done = subprocess.run(
+            [testbed.binary, *line.split()],
+            input=text,
+            capture_output=True,
+            text=True,
+            cwd=testbed.directory,
+            timeout=brokers.COMMAND_WITHIN_S,
+        )
         assert status in (None, done.returncode), f"ouzel {line}: {done.stdout}{done.stderr}"
         return done
+
     return run
 
 

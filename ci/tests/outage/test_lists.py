@@ -1,4 +1,5 @@
 """Lists while some partitions of the internal topics have no leader."""
+
 import json
 
 import pytest
@@ -10,8 +11,18 @@ pytestmark = pytest.mark.full
 
 NAMES = [f"app-{number * 37}" for number in range(20)]
 # The command, its field, the topic, the type of the key, the request, its list, and the field of a row.
-LISTS = [("group", "group", "__consumer_offsets", 0, "ListGroups", "Groups", "GroupId"),
-         ("transaction", "transactional_id", "__transaction_state", 1, "ListTransactions", "TransactionStates", "TransactionalId")]
+LISTS = [
+    ("group", "group", "__consumer_offsets", 0, "ListGroups", "Groups", "GroupId"),
+    (
+        "transaction",
+        "transactional_id",
+        "__transaction_state",
+        1,
+        "ListTransactions",
+        "TransactionStates",
+        "TransactionalId",
+    ),
+]
 
 
 @pytest.mark.parametrize("cluster", [5], indirect=True)
@@ -29,11 +40,16 @@ def test_lists_have_the_served_entries_and_commands_name_the_missing_part(testbe
     def is_settled():
         sets = [one for node in alive for one in node.replica_sets()]
         return all((one["leader"] is None) == (sum(id <= 3 for id in one["replicas"]) < 2) for one in sets)
+
     assert until(True, is_settled)
 
     clients = [testbed.enter_context(wire.Client(node.bootstrap)) for node in alive]
     for command, field, topic, key_type, api, rows, key in LISTS:
-        served = {name for name in NAMES if not clients[0].request("FindCoordinator", 1, Key=name, KeyType=key_type)["ErrorCode"]}
+        served = {
+            name
+            for name in NAMES
+            if not clients[0].request("FindCoordinator", 1, Key=name, KeyType=key_type)["ErrorCode"]
+        }
         responses = [client.request(api, 0) for client in clients]
         assert [response["ErrorCode"] for response in responses] == [0, 0, 0]
         assert served and {row[key] for response in responses for row in response[rows]} == served
@@ -44,7 +60,10 @@ def test_lists_have_the_served_entries_and_commands_name_the_missing_part(testbe
         assert {row[field] for row in json.loads(done.stdout)[f"{command}s"]} == served
         assert f"{topic} have no leader: {leaderless};" in done.stderr
         assert ", ".join(map(str, shown["missing"]["coordinators"])) == leaderless
-        assert f"some partitions of {topic}" in ouzel(f"{command} list --user alice --password-file alice", status=1).stderr
+        assert (
+            f"some partitions of {topic}"
+            in ouzel(f"{command} list --user alice --password-file alice", status=1).stderr
+        )
 
     assert "app-" in ouzel("group describe --regex app-.*", status=1).stdout
     assert "incomplete" in ouzel("group delete --regex app-.* --yes", status=1).stderr

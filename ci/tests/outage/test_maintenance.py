@@ -1,4 +1,5 @@
 """The maintenance of a node, with the commands of its page."""
+
 import json
 import subprocess
 
@@ -22,8 +23,21 @@ def leads(node):
 def test_a_rolling_restart_moves_only_leaders_and_an_open_transaction_commits(testbed, cluster, ouzel):
     ouzel("topic create orders -p 6")
     replicas = cluster.replicas_of("orders")
-    producer = subprocess.Popen([testbed.binary, "produce", "orders", "--format", "json", "--transactional-id", "shop",
-                                 "--transaction-timeout", "10m"], stdin=subprocess.PIPE, text=True)
+    producer = subprocess.Popen(
+        [
+            testbed.binary,
+            "produce",
+            "orders",
+            "--format",
+            "json",
+            "--transactional-id",
+            "shop",
+            "--transaction-timeout",
+            "10m",
+        ],
+        stdin=subprocess.PIPE,
+        text=True,
+    )
     testbed.callback(producer.kill)
 
     for node in cluster.nodes:
@@ -60,7 +74,11 @@ def test_maintenance_lasts_and_names_its_limits(cluster, ouzel):
     ouzel("topic create orders -p 3")
     ouzel("topic reassign orders -p 0 --nodes 1,3,2")
     assert not until(True, lambda: leads(first), RETURN_S)
-    assert ["ouzel_node_maintenance 1" in node.get("/metrics")[1].splitlines() for node in cluster.nodes] == [True, False, False]
+    assert ["ouzel_node_maintenance 1" in node.get("/metrics")[1].splitlines() for node in cluster.nodes] == [
+        True,
+        False,
+        False,
+    ]
     with wire.Client(first.bootstrap) as client:
         response = client.request("ElectLeaders", 1, TopicPartitions=[{"Topic": "orders", "Partitions": [0]}])
     assert response["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"] == PREFERRED_LEADER_NOT_AVAILABLE

@@ -1,4 +1,5 @@
 """The files that tools/release writes."""
+
 import glob
 import os
 import platform
@@ -9,12 +10,26 @@ from harness.program import execute
 HOST = platform.machine()
 # The name of each architecture in Debian.
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-PATTERNS = {"tar": "*-{0}-linux.tar.gz", "deb": "*_{1}.deb", "rpm": "*.{0}.rpm", "image": "*-{0}-image.tar", "sbom": "*-{0}.cdx.json",
-            "wheel": "*_{0}.whl", "chart": "*.tgz", "site": "*-site.tar.gz", "client": "*-client-*.crate", "protocol": "*-protocol-*.crate"}
+PATTERNS = {
+    "tar": "*-{0}-linux.tar.gz",
+    "deb": "*_{1}.deb",
+    "rpm": "*.{0}.rpm",
+    "image": "*-{0}-image.tar",
+    "sbom": "*-{0}.cdx.json",
+    "wheel": "*_{0}.whl",
+    "chart": "*.tgz",
+    "site": "*-site.tar.gz",
+    "client": "*-client-*.crate",
+    "protocol": "*-protocol-*.crate",
+}
 # Each script unpacks the file $0 into the current directory.
-UNPACK = {"tar": 'mkdir usr; tar -xf "$0" -C usr --strip-components 1', "deb": 'dpkg-deb --extract "$0" .',
-          "wheel": 'python3 -m zipfile --extract "$0" .; install -D -t usr/bin *.data/scripts/ouzel',
-          "rpm": 'rpm2archive - <"$0" | tar -xz', "image": 'tar -xf "$0"; for layer in *.tar; do tar -xf "$layer"; done'}
+UNPACK = {
+    "tar": 'mkdir usr; tar -xf "$0" -C usr --strip-components 1',
+    "deb": 'dpkg-deb --extract "$0" .',
+    "wheel": 'python3 -m zipfile --extract "$0" .; install -D -t usr/bin *.data/scripts/ouzel',
+    "rpm": 'rpm2archive - <"$0" | tar -xz',
+    "image": 'tar -xf "$0"; for layer in *.tar; do tar -xf "$layer"; done',
+}
 PATTERNS["minimal"], UNPACK["minimal"] = "*-{0}-minimal.tar", UNPACK["image"]
 
 
@@ -42,4 +57,6 @@ def find(directory, kind, architecture):
 
 def only_with(kind, architecture=HOST):
     """Returns the marker of a test that needs a file. Without --packages, all files for this host are built."""
-    return only_if(lambda options: find(options.packages, kind, architecture) if options.packages else architecture == HOST)
+    return only_if(
+        lambda options: find(options.packages, kind, architecture) if options.packages else architecture == HOST
+    )

@@ -1,4 +1,5 @@
 """The packages, which are built once, and a systemd for each test."""
+
 import glob
 import os
 import shutil
@@ -37,7 +38,17 @@ def debs(package_testbed, binary):
     if not shutil.which("dpkg-deb"):
         pytest.skip("the package needs Debian or Ubuntu")
     for revision in (1, 2):
-        execute("tools/release", "--binary", binary, "--only", "deb", "--revision", revision, "--output", package_testbed.mkdir("deb"))
+        execute(
+            "tools/release",
+            "--binary",
+            binary,
+            "--only",
+            "deb",
+            "--revision",
+            revision,
+            "--output",
+            package_testbed.mkdir("deb"),
+        )
     return sorted(glob.glob(package_testbed.path("deb-*", "ouzel_*.deb")))
 
 

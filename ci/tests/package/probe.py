@@ -3,6 +3,7 @@ needs.
 
 The arguments are the highest limits that are possible here: of open files, and of locked memory in KiB.
 """
+
 import ctypes
 import errno
 import mmap
@@ -55,17 +56,21 @@ FILTERED = errno.EPERM
 CHECKS = {
     "it is not root": os.getuid() != 0,
     "other users are nobody (PrivateUsers)": uid_map() != ["0", "0", "4294967295"],
-    "it has no capabilities, and cannot get any": status("CapEff") == status("CapBnd") == "0" * 16 and status("NoNewPrivs") == "1",
+    "it has no capabilities, and cannot get any": status("CapEff") == status("CapBnd") == "0" * 16
+    and status("NoNewPrivs") == "1",
     "a filter of system calls is there": status("Seccomp") == "2",
     "io_uring passes it": error_of(io_uring_setup) == errno.EFAULT,
     "ptrace does not": error_of(lambda: plain(libc.ptrace, PTRACE_TRACEME, 0, 0, 0)) == FILTERED,
     "no namespaces are made": error_of(lambda: plain(libc.unshare, CLONE_NEWUSER)) == FILTERED,
-    "no memory is writable and executable": error_of(lambda: mmap.mmap(-1, 4096, prot=WRITE_AND_RUN)) in (FILTERED, errno.EACCES),
-    "netlink is no family for it": error_of(lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW)) == errno.EAFNOSUPPORT,
+    "no memory is writable and executable": error_of(lambda: mmap.mmap(-1, 4096, prot=WRITE_AND_RUN))
+    in (FILTERED, errno.EACCES),
+    "netlink is no family for it": error_of(lambda: socket.socket(socket.AF_NETLINK, socket.SOCK_RAW))
+    == errno.EAFNOSUPPORT,
     "the system is read-only": error_of(lambda: open("/usr/bin/probe", "w")) in (errno.EROFS, errno.EACCES)
     and bool(os.statvfs("/usr").f_flag & os.ST_RDONLY),
     "homes are closed": error_of(lambda: os.listdir("/home")) == errno.EACCES,
-    "the machine's devices are not there": os.path.exists("/dev/null") and not os.path.exists("/dev/device-of-the-machine"),
+    "the machine's devices are not there": os.path.exists("/dev/null")
+    and not os.path.exists("/dev/device-of-the-machine"),
     "it sees no other process": not os.path.exists("/proc/1"),
     "so many files may be open": resource.getrlimit(resource.RLIMIT_NOFILE)[1] == int(sys.argv[1]),
     "so much memory may be locked": resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] == kibibytes(sys.argv[2]),

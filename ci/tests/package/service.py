@@ -1,4 +1,5 @@
 """The unit of the service, and the records that a test gives to its broker."""
+
 import os
 import re
 
@@ -20,5 +21,17 @@ def produce(binary, service):
 
 
 def expect_records(binary, service):
-    read = execute(binary, "consume", "orders", "--from", "earliest", "--count", 2, "--timeout-ms", 10000, "--bootstrap", service.native)
+    read = execute(
+        binary,
+        "consume",
+        "orders",
+        "--from",
+        "earliest",
+        "--count",
+        2,
+        "--timeout-ms",
+        10000,
+        "--bootstrap",
+        service.native,
+    )
     assert read == "a\nb\n", read

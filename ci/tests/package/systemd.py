@@ -1,6 +1,7 @@
 """A running systemd for the service. It is the first process in namespaces of its own (the script `boot`), so
 that it touches neither the host's systemd, if there is one, nor the host's files.
 """
+
 import contextlib
 import os
 import re
@@ -29,7 +30,9 @@ TRIAL = """mount -t tmpfs tmpfs /mnt && mkdir /mnt/a /mnt/b /mnt/c &&
 
 def own_cgroup():
     """Returns the path of a cgroup for this run, which does not exist yet."""
-    mounted = next(line.split()[1] for line in install.contents("/proc/mounts").splitlines() if line.split()[2] == "cgroup2")
+    mounted = next(
+        line.split()[1] for line in install.contents("/proc/mounts").splitlines() if line.split()[2] == "cgroup2"
+    )
     own = re.search(r"^0::(.*)$", install.contents("/proc/self/cgroup"), re.MULTILINE)[1]
     # In a namespace, our own cgroup may be above the mounted one.
     return f"{mounted}{own.rstrip('/') if os.path.isdir(mounted + own) else ''}/ouzel-ci-unit-{os.getpid()}"
@@ -69,8 +72,23 @@ class Systemd:
         os.makedirs(os.path.join(self.place, "data"))
         enter = f'echo $$ >"{self.cgroup}/cgroup.procs" && exec "$@"'
         with open(f"{self.place}.log", "ab") as log:
-            self.process = subprocess.Popen(["bash", "-c", enter, "-", "unshare", *NAMESPACES, "--kill-child", "bash", os.path.join(HERE, "boot"), self.place],
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            self.process = subprocess.Popen(
+                [
+                    "bash",
+                    "-c",
+                    enter,
+                    "-",
+                    "unshare",
+                    *NAMESPACES,
+                    "--kill-child",
+                    "bash",
+                    os.path.join(HERE, "boot"),
+                    self.place,
+                ],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
         children = f"/proc/{self.process.pid}/task/{self.process.pid}/children"
         for _ in range(300):
             assert self.process.poll() is None, install.contents(log.name)
@@ -83,14 +101,31 @@ class Systemd:
 
     def command(self, *words):
         """Returns a command that runs in the namespaces."""
-        return ["nsenter", "--target", self.first, "--mount", "--pid", "--ipc", "--uts", "--cgroup", "--", "env", "-i", "--chdir=/run/ouzel-ci",
-                "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive", *words]
+        return [
+            "nsenter",
+            "--target",
+            self.first,
+            "--mount",
+            "--pid",
+            "--ipc",
+            "--uts",
+            "--cgroup",
+            "--",
+            "env",
+            "-i",
+            "--chdir=/run/ouzel-ci",
+            "PATH=/usr/sbin:/usr/bin:/sbin:/bin",
+            "DEBIAN_FRONTEND=noninteractive",
+            *words,
+        ]
 
     def execute(self, *words, **options):
         return execute(*self.command(*words), **options)
 
     def state(self):
-        return subprocess.run(self.command("systemctl", "is-system-running"), capture_output=True, text=True).stdout.strip()
+        return subprocess.run(
+            self.command("systemctl", "is-system-running"), capture_output=True, text=True
+        ).stdout.strip()
 
     def kill(self):
         if self.process:
@@ -113,7 +148,9 @@ class Systemd:
             if self.property(name) == value:
                 return
             time.sleep(0.1)
-        raise AssertionError(f"{name} is {self.property(name)}, not {value}: {install.contents(os.path.join(self.place, 'broker.log'))[-2000:]}")
+        raise AssertionError(
+            f"{name} is {self.property(name)}, not {value}: {install.contents(os.path.join(self.place, 'broker.log'))[-2000:]}"
+        )
 
     def expect_start(self):
         """Waits until the service runs. Its process id tells it from an earlier run."""

@@ -1,5 +1,5 @@
-"""Runs each file of a release. Binaries of another architecture run under qemu-user, and their packages are unpacked.
-"""
+"""Runs each file of a release. Binaries of another architecture run under qemu-user, and their packages are unpacked."""
+
 import hashlib
 import json
 import re
@@ -16,7 +16,12 @@ from .service import expect_records, produce
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("package")]
 
-CONTENTS = [("site", "index.html"), ("site", "docs/reference/releases.html"), ("client", "GUIDE.md"), ("protocol", "src/lib.rs")]
+CONTENTS = [
+    ("site", "index.html"),
+    ("site", "docs/reference/releases.html"),
+    ("client", "GUIDE.md"),
+    ("protocol", "src/lib.rs"),
+]
 VALIDATE = """import sys
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
@@ -27,14 +32,28 @@ def test_the_checksums_hold(artefacts):
     execute("sha256sum", "--check", "SHA256SUMS", cwd=artefacts.directory)
 
 
-@pytest.mark.parametrize(("kind", "architecture"), [pytest.param(kind, name, marks=only_with(kind, name)) for name in ARCHITECTURES for kind in UNPACK])
+@pytest.mark.parametrize(
+    ("kind", "architecture"),
+    [pytest.param(kind, name, marks=only_with(kind, name)) for name in ARCHITECTURES for kind in UNPACK],
+)
 def test_the_binary_is_stripped_and_its_broker_keeps_records(testbed, artefacts, kind, architecture):
     emulator = [] if architecture == HOST else [f"qemu-{architecture}"]
     ouzel = [*emulator, artefacts.binary(kind, architecture)]
     assert ".symtab" not in execute("readelf", "--sections", ouzel[-1])
 
-    broker = Program([*ouzel, "serve", "--data-dir", testbed.path(f"{architecture}-{kind}-data"), "--shards=2", "--set=journal.bytes.max=16MiB",
-                      *(f"--{name}=127.0.0.1:0" for name in ("kafka", "native", "admin"))], testbed.path(f"{architecture}-{kind}.log"), responds=True)
+    broker = Program(
+        [
+            *ouzel,
+            "serve",
+            "--data-dir",
+            testbed.path(f"{architecture}-{kind}-data"),
+            "--shards=2",
+            "--set=journal.bytes.max=16MiB",
+            *(f"--{name}=127.0.0.1:0" for name in ("kafka", "native", "admin")),
+        ],
+        testbed.path(f"{architecture}-{kind}.log"),
+        responds=True,
+    )
     testbed.start(broker)
     ready = re.search(r" native=\S+:(\d+)", broker.process.stdout.readline())
     assert ready, install.contents(broker.log)[-2000:]
@@ -49,10 +68,22 @@ def test_the_sbom_is_valid_and_describes_the_binaries(artefacts, architecture):
     path = artefacts.file("sbom", architecture)
     sbom = json.loads(install.contents(path))
     names = {component["name"] for component in sbom["components"]}
-    assert {"glibc", "aws-lc-sys", "zstd-sys", "ouzel-storage", "bash-static", "busybox-static"} <= names and "proptest" not in names, names
+    assert {
+        "glibc",
+        "aws-lc-sys",
+        "zstd-sys",
+        "ouzel-storage",
+        "bash-static",
+        "busybox-static",
+    } <= names and "proptest" not in names, names
 
-    for binary in [artefacts.binary(kind, architecture) for kind in UNPACK if find(artefacts.directory, kind, architecture)]:
-        assert hashlib.sha256(Path(binary).read_bytes()).hexdigest() == sbom["metadata"]["component"]["hashes"][0]["content"], binary
+    for binary in [
+        artefacts.binary(kind, architecture) for kind in UNPACK if find(artefacts.directory, kind, architecture)
+    ]:
+        assert (
+            hashlib.sha256(Path(binary).read_bytes()).hexdigest()
+            == sbom["metadata"]["component"]["hashes"][0]["content"]
+        ), binary
     execute(containers.tool("python"), "-c", VALIDATE, path)
 
 
@@ -60,7 +91,11 @@ def test_the_sbom_is_valid_and_describes_the_binaries(artefacts, architecture):
 def test_the_programs_of_the_image_run_and_have_their_licences(artefacts, architecture):
     emulator = [] if architecture == HOST else [f"qemu-{architecture}"]
     usr = Path(artefacts.binary("image", architecture)).parents[1]
-    for program, package, option in (("bash", "bash-static", "--version"), ("busybox", "busybox-static", "true"), ("tini", "tini", "--version")):
+    for program, package, option in (
+        ("bash", "bash-static", "--version"),
+        ("busybox", "busybox-static", "true"),
+        ("tini", "tini", "--version"),
+    ):
         execute(*emulator, usr / "bin" / program, option)
         assert (usr / "share/doc" / package / "copyright").exists()
 

@@ -1,4 +1,5 @@
 """The life of the Debian package on this machine, in the order of an operator."""
+
 import os
 import pwd
 import re
@@ -17,11 +18,23 @@ from .service import expect_records, produce, setting
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("package"), only_if(lambda options: not options.packages)]
 
-INSTALLED = ["/usr/bin/ouzel", "/etc/ouzel/ouzel.toml", "/usr/lib/sysusers.d/ouzel.conf", "/usr/lib/tmpfiles.d/ouzel.conf",
-             "/usr/share/bash-completion/completions/ouzel", "/usr/share/zsh/vendor-completions/_ouzel",
-             "/usr/share/fish/vendor_completions.d/ouzel.fish"]
-LEFTOVERS = ["/etc/ouzel", "/var/lib/ouzel", "/var/lib/ouzel-marker", "/usr/bin/ouzel", "/usr/share/doc/ouzel",
-             "/etc/systemd/system/multi-user.target.wants/ouzel.service"]
+INSTALLED = [
+    "/usr/bin/ouzel",
+    "/etc/ouzel/ouzel.toml",
+    "/usr/lib/sysusers.d/ouzel.conf",
+    "/usr/lib/tmpfiles.d/ouzel.conf",
+    "/usr/share/bash-completion/completions/ouzel",
+    "/usr/share/zsh/vendor-completions/_ouzel",
+    "/usr/share/fish/vendor_completions.d/ouzel.fish",
+]
+LEFTOVERS = [
+    "/etc/ouzel",
+    "/var/lib/ouzel",
+    "/var/lib/ouzel-marker",
+    "/usr/bin/ouzel",
+    "/usr/share/doc/ouzel",
+    "/etc/systemd/system/multi-user.target.wants/ouzel.service",
+]
 
 
 class Service(Child):
@@ -37,22 +50,42 @@ class Service(Child):
         """Returns options for a process that runs as the service. It has free ports, because the default ones may be
         taken.
         """
+
         def limit():
-            for kind, most in ((resource.RLIMIT_NOFILE, int(setting("LimitNOFILE"))), (resource.RLIMIT_MEMLOCK, resource.RLIM_INFINITY)):
+            for kind, most in (
+                (resource.RLIMIT_NOFILE, int(setting("LimitNOFILE"))),
+                (resource.RLIMIT_MEMLOCK, resource.RLIM_INFINITY),
+            ):
                 try:
                     resource.setrlimit(kind, (most, most))
                 except (ValueError, OSError):
                     pass
             os.umask(int(setting("UMask"), 8))
+
         ports = {f"OUZEL_{name}": "127.0.0.1:0" for name in ("KAFKA", "NATIVE", "ADMIN")}
         return {"cwd": "/", "preexec_fn": limit, "env": {**os.environ, **ports}}
 
     def words(self, *words):
-        return ["setpriv", "--reuid=ouzel", "--regid=ouzel", "--clear-groups", "--no-new-privs", "--inh-caps=-all", "--bounding-set=-all", *words]
+        return [
+            "setpriv",
+            "--reuid=ouzel",
+            "--regid=ouzel",
+            "--clear-groups",
+            "--no-new-privs",
+            "--inh-caps=-all",
+            "--bounding-set=-all",
+            *words,
+        ]
 
     def start(self):
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.words(*setting("ExecStart").split()), stdout=subprocess.PIPE, stderr=log, text=True, **self.options())
+            self.process = subprocess.Popen(
+                self.words(*setting("ExecStart").split()),
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+                **self.options(),
+            )
         line = self.process.stdout.readline()
         assert line.startswith("ouzel ready "), f"it said: {line or 'nothing'}; its log: {log.name}"
         self.native = re.search(r" native=(\S+)", line)[1]

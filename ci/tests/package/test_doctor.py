@@ -1,4 +1,5 @@
 """`ouzel doctor` on directories that are not suitable for data."""
+
 import os
 import shutil
 import subprocess
@@ -14,7 +15,9 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("package"), only_if(lamb
 
 def test_doctor_recognizes_memory_and_a_read_only_file_system(testbed, binary):
     memory = testbed.mkdir("memory")
-    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", memory], stderr=subprocess.DEVNULL).returncode:
+    if subprocess.run(
+        ["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", memory], stderr=subprocess.DEVNULL
+    ).returncode:
         excuse("nothing can be mounted here")
     testbed.callback(execute, "umount", memory)
     doctor = [binary, "doctor", "--shards", 1, "--set", "journal.bytes.max=16MiB", "--data-dir"]
@@ -31,5 +34,17 @@ def test_doctor_names_the_user_who_may_not_write(testbed, binary):
     os.mkdir(closed, 0o700)
     copy = shutil.copy(binary, testbed.path("ouzel"))
 
-    said = execute("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", copy, "doctor", "--shards", 1, "--data-dir", closed, status=1)
+    said = execute(
+        "setpriv",
+        "--reuid=65534",
+        "--regid=65534",
+        "--clear-groups",
+        copy,
+        "doctor",
+        "--shards",
+        1,
+        "--data-dir",
+        closed,
+        status=1,
+    )
     assert "is not writable by this user" in said and "sudo install -d" in said

@@ -1,4 +1,5 @@
 """The unit of the service: with systemd-analyze, and under a running systemd."""
+
 import os
 import re
 import shutil
@@ -101,18 +102,27 @@ def check_sandbox(systemd):
     """Runs probe.py in place of the broker."""
     text = install.contents(SERVICE)
     # In a container even root cannot raise every limit.
-    reached = [execute("bash", "-c", f"ulimit {limit} 2>/dev/null; ulimit -H {limit.split()[0]}").strip()
-               for limit in ("-n " + setting("LimitNOFILE"), "-l unlimited")]
+    reached = [
+        execute("bash", "-c", f"ulimit {limit} 2>/dev/null; ulimit -H {limit.split()[0]}").strip()
+        for limit in ("-n " + setting("LimitNOFILE"), "-l unlimited")
+    ]
     text = re.sub(r"^Type=.*$", "Type=oneshot", text, flags=re.MULTILINE)
     text = re.sub(r"^ExecStart=.*$", f"ExecStart=/usr/bin/python3 - {' '.join(reached)}", text, flags=re.MULTILINE)
     text = re.sub(r"^(WatchdogSec=|Restart).*\n", "", text, flags=re.MULTILINE)
     log = "append:/run/ouzel-ci/probe.log"
-    text = text.replace("[Service]\n", f"[Service]\nStandardInput=file:/run/ouzel-ci/probe.py\nStandardOutput={log}\nStandardError={log}\n")
+    text = text.replace(
+        "[Service]\n",
+        f"[Service]\nStandardInput=file:/run/ouzel-ci/probe.py\nStandardOutput={log}\nStandardError={log}\n",
+    )
     with open(f"{systemd.place}/probe.service", "w") as file:
         file.write(text)
     shutil.copy(os.path.join(HERE, "probe.py"), systemd.place)
     try:
-        systemd.execute("sh", "-ec", "cp probe.service /etc/systemd/system/ouzel-probe.service; systemctl daemon-reload; systemctl start ouzel-probe")
+        systemd.execute(
+            "sh",
+            "-ec",
+            "cp probe.service /etc/systemd/system/ouzel-probe.service; systemctl daemon-reload; systemctl start ouzel-probe",
+        )
     except AssertionError as fault:
         raise AssertionError(install.contents(f"{systemd.place}/probe.log")) from fault
 
@@ -125,7 +135,11 @@ def check_missing_mount(systemd):
         assert "is missing the data from the last run" in install.contents(f"{systemd.place}/broker.log")
         assert systemd.execute("ls", "-A", "/var/lib/ouzel") == ""
     finally:
-        systemd.execute("sh", "-c", "systemctl stop ouzel; systemctl reset-failed ouzel; mount --bind data /var/lib/ouzel; systemctl start ouzel")
+        systemd.execute(
+            "sh",
+            "-c",
+            "systemctl stop ouzel; systemctl reset-failed ouzel; mount --bind data /var/lib/ouzel; systemctl start ouzel",
+        )
     systemd.expect_start()
 
 
@@ -141,7 +155,11 @@ def check_token(systemd):
     """Gives the service a token as a credential. Its data directory needs that token from now on."""
     # systemd mounts credentials in a child's namespace. On a real host all mounts are shared, so that they arrive.
     systemd.execute("mount", "--make-shared", "/run")
-    systemd.execute("sh", "-ec", "umask 077; mkdir -p /etc/credstore; ouzel token create >/etc/credstore/ouzel.token; systemctl restart ouzel")
+    systemd.execute(
+        "sh",
+        "-ec",
+        "umask 077; mkdir -p /etc/credstore; ouzel token create >/etc/credstore/ouzel.token; systemctl restart ouzel",
+    )
     systemd.expect_start()
     topics = ("ouzel", "topic", "list", "--bootstrap", systemd.native)
     assert "TLS" in systemd.execute(*topics, status=1)

@@ -1,4 +1,5 @@
 """Installs the wheel into a new environment, and runs a user's tests there without activating it."""
+
 import re
 import socket
 import sys
@@ -40,15 +41,19 @@ def interpreter(module_testbed, artefacts):
 @pytest.fixture
 def python(testbed, interpreter):
     """Runs the environment's Python on a text. The variables would stop a broker that reads them."""
+
     def run(text, *words, **options):
         Path(testbed.path("test_user.py")).write_text(text)
         variables = {"TMPDIR": testbed.directory, "OUZEL_NO_SUCH_KEY": "1"}
         return execute(interpreter, *words, "test_user.py", cwd=testbed.directory, env=variables, **options)
+
     return run
 
 
 def test_the_examples_of_the_documentation_pass_and_leave_no_data(testbed, python):
-    blocks = re.findall(r"```python\n(.*?)```", install.contents(f"{command.ROOT}/docs/getting-started/pytest.md"), re.DOTALL)
+    blocks = re.findall(
+        r"```python\n(.*?)```", install.contents(f"{command.ROOT}/docs/getting-started/pytest.md"), re.DOTALL
+    )
     assert "3 passed" in python("".join(blocks) + FURTHER_TESTS, "-m", "pytest", "-Werror")
     assert not list(Path(testbed.directory).glob("ouzel-test-*"))
 
@@ -59,10 +64,15 @@ def test_a_failed_test_shows_the_log_of_its_broker(python):
 
 
 def test_the_broker_ends_with_a_killed_process(python):
-    address = python("import os, ouzel; broker = ouzel.Broker(); print(broker.bootstrap_servers); os.kill(os.getpid(), 9)", "-u", status=1)
+    address = python(
+        "import os, ouzel; broker = ouzel.Broker(); print(broker.bootstrap_servers); os.kill(os.getpid(), 9)",
+        "-u",
+        status=1,
+    )
     host, port = address.split(":")
 
     def listens():
         with socket.socket() as probe:
             return probe.connect_ex((host, int(port))) == 0
+
     assert not until(False, listens)

@@ -14,7 +14,9 @@ def rounds(options):
 @pytest.fixture
 def simulator(options):
     """The simulator of power cuts. Without --seed, it plays the same rounds in each run."""
-    return Simulator(command.built("ouzel-sim", "ouzel-sim", options.profile), 1 if options.seed is None else options.seed)
+    return Simulator(
+        command.built("ouzel-sim", "ouzel-sim", options.profile), 1 if options.seed is None else options.seed
+    )
 
 
 @pytest.fixture

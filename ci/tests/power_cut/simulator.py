@@ -1,4 +1,5 @@
 """Runs `ouzel-sim power-cut`, and single mutations of `ouzel-sim cluster`."""
+
 import json
 import subprocess
 
@@ -20,7 +21,11 @@ class Simulator:
         return self.run(1, "--mutation", "unknown").stderr.strip().partition("valid names are ")[2].split(", ")
 
     def run(self, rounds, *flags):
-        done = subprocess.run([self.program, "power-cut", "--rounds", str(rounds), "--seed", str(self.seed), *flags],
-                              capture_output=True, text=True, timeout=RUN_S_MAX + rounds * ROUND_S_MAX)
+        done = subprocess.run(
+            [self.program, "power-cut", "--rounds", str(rounds), "--seed", str(self.seed), *flags],
+            capture_output=True,
+            text=True,
+            timeout=RUN_S_MAX + rounds * ROUND_S_MAX,
+        )
         print(done.stdout, done.stderr)
         return done

@@ -1,4 +1,5 @@
 """Power cuts and faults of the disk, without a mutation."""
+
 import math
 
 import pytest
@@ -6,7 +7,9 @@ import pytest
 from harness import verify
 from harness.options import only_if
 
-on_each_file_system = pytest.mark.parametrize("file_system", ["ext4", *(pytest.param(name, marks=pytest.mark.slow) for name in ("xfs", "btrfs"))])
+on_each_file_system = pytest.mark.parametrize(
+    "file_system", ["ext4", *(pytest.param(name, marks=pytest.mark.slow) for name in ("xfs", "btrfs"))]
+)
 
 
 # This test runs with --mutations as well: a caught mutation means nothing unless the code passes without it.
@@ -32,7 +35,9 @@ def test_a_real_broker_survives_power_cuts(testbed, vdisk_program, file_system, 
 @only_if(lambda options: not options.mutations)
 @on_each_file_system
 def test_a_real_broker_and_its_bucket_survive_power_cuts(testbed, vdisk_program, file_system, rounds, seed):
-    verify.expect_pass_with_tiers(testbed, max(4, rounds // 10), seed, "--vdisk", vdisk_program, "--file-system", file_system)
+    verify.expect_pass_with_tiers(
+        testbed, max(4, rounds // 10), seed, "--vdisk", vdisk_program, "--file-system", file_system
+    )
 
 
 @pytest.mark.timed

@@ -1,4 +1,5 @@
 """The workers of confluent-kafka. workers.py defines the arguments."""
+
 import os
 import sys
 import threading
@@ -25,7 +26,14 @@ def fail(failure):
 
 
 def work(bootstrap, group, topic, ledger_path):
-    consumer = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit", "max.poll.records": 50})
+    consumer = ShareConsumer(
+        {
+            "bootstrap.servers": bootstrap,
+            "group.id": group,
+            "share.acknowledgement.mode": "explicit",
+            "max.poll.records": 50,
+        }
+    )
     consumer.subscribe([topic])
     with open(ledger_path, "ab", buffering=0) as ledger:
         while True:
@@ -40,7 +48,12 @@ def work(bootstrap, group, topic, ledger_path):
 
 def handle(consumer, jobs, ledger):
     time.sleep(WORK_S)
-    ledger.write(b"".join(b"%d %d %d %s\n" % (threading.get_native_id(), job.offset(), job.delivery_count(), job.value()) for job in jobs))
+    ledger.write(
+        b"".join(
+            b"%d %d %d %s\n" % (threading.get_native_id(), job.offset(), job.delivery_count(), job.value())
+            for job in jobs
+        )
+    )
     for job in jobs:
         fails = job.value().endswith(b"!") and job.delivery_count() == 1
         consumer.acknowledge(job, AcknowledgeType.RELEASE if fails else AcknowledgeType.ACCEPT)

@@ -1,4 +1,5 @@
 """The brokers, clients and queues of the tests of share groups."""
+
 import pytest
 
 from harness import nodes
@@ -39,10 +40,12 @@ def client(testbed, broker):
 @pytest.fixture
 def new_queue(testbed, client):
     """A function that returns a started queue with some settings, by default of a new topic."""
+
     def start(settings=None, topic=None):
         queue = Queue(client, topic or client.create())
         testbed.callback(queue.close)
         return queue.start(settings)
+
     return start
 
 

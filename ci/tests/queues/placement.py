@@ -1,4 +1,5 @@
 """The nodes that lead and coordinate a queue in a cluster."""
+
 from harness import wire
 from harness.results import until
 
@@ -27,7 +28,9 @@ def rotate(cluster, topic):
 def move(cluster, topic, targets):
     with wire.Client(cluster.bootstrap) as client:
         client.reassign(topic, targets)
-    assert until(True, lambda: cluster.replicas_of(topic) == targets and not cluster.moving(), MOVED_WITHIN_S), cluster.moving()
+    assert until(True, lambda: cluster.replicas_of(topic) == targets and not cluster.moving(), MOVED_WITHIN_S), (
+        cluster.moving()
+    )
     cluster.wait_for_preferred_leaders()
 
 

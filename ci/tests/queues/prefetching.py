@@ -1,4 +1,5 @@
 """A worker on the raw protocol that fetches from all nodes concurrently, as stock clients do."""
+
 import collections
 
 from harness import schemas
@@ -31,13 +32,17 @@ class PrefetchingWorker:
         return [job for session in self.sessions for job in self.receive(session)]
 
     def post(self, session, **fields):
-        session.post("ShareFetch", Topics=topic_rows(self.queue.topic_id, dict.fromkeys(self.sessions[session], [])), **fields)
+        session.post(
+            "ShareFetch", Topics=topic_rows(self.queue.topic_id, dict.fromkeys(self.sessions[session], [])), **fields
+        )
 
     def receive(self, session):
         response = session.receive("ShareFetch")
         assert not schemas.errors(response), response
         rows = [row for topic in response["Responses"] for row in topic["Partitions"]]
-        return [Held(row["PartitionIndex"], *job) for row in rows for job in jobs_of({"Responses": [{"Partitions": [row]}]})]
+        return [
+            Held(row["PartitionIndex"], *job) for row in rows for job in jobs_of({"Responses": [{"Partitions": [row]}]})
+        ]
 
     def hoard(self):
         """Fetches until the nodes give it nothing more. Returns all jobs."""
@@ -49,7 +54,9 @@ class PrefetchingWorker:
     def acknowledge(self, job, kind=ACCEPT):
         """Returns the error."""
         [session] = [session for session, partitions in self.sessions.items() if job.partition in partitions]
-        return session.acknowledge(Topics=topic_rows(self.queue.topic_id, {job.partition: [(job.offset, job.offset, kind)]}))
+        return session.acknowledge(
+            Topics=topic_rows(self.queue.topic_id, {job.partition: [(job.offset, job.offset, kind)]})
+        )
 
     def close(self):
         for session in self.sessions:
@@ -72,4 +79,8 @@ def spread(queue, partition_count, job_count, prefix="job"):
 
 def lag_of(queue):
     """Returns the number of unfinished jobs in all partitions."""
-    return sum(schemas.values(queue.ask("DescribeShareGroupOffsets", 1, Groups=[{"GroupId": queue.group, "Topics": None}]), "Lag"))
+    return sum(
+        schemas.values(
+            queue.ask("DescribeShareGroupOffsets", 1, Groups=[{"GroupId": queue.group, "Topics": None}]), "Lag"
+        )
+    )

@@ -10,6 +10,7 @@ It appends `WORKER OFFSET COUNT VALUE` to the ledger when it starts a job. The b
 
 It accepts any other job.
 """
+
 import os
 import sys
 import threading
@@ -23,7 +24,12 @@ HANG_S = 3
 def main():
     bootstrap, group, topic, ledger_path, poll_count = sys.argv[1:]
     threading.Thread(target=lambda: (sys.stdin.read(), os._exit(0)), daemon=True).start()
-    settings = {"bootstrap.servers": bootstrap, "group.id": group, "share.acknowledgement.mode": "explicit", "max.poll.records": int(poll_count)}
+    settings = {
+        "bootstrap.servers": bootstrap,
+        "group.id": group,
+        "share.acknowledgement.mode": "explicit",
+        "max.poll.records": int(poll_count),
+    }
     with open(ledger_path, "ab", buffering=0) as ledger:
         while True:
             consumer = ShareConsumer(settings)

@@ -1,4 +1,5 @@
 """Acknowledgements, locks and delivery counts. A bad acknowledgement gets Kafka's error, and changes nothing."""
+
 import time
 
 import pytest
@@ -57,13 +58,18 @@ def test_a_bad_acknowledgement_gets_its_error_and_changes_nothing(queue, version
 
 def test_a_bad_acknowledgement_leaves_those_of_other_partitions_valid(client, new_queue):
     queue = new_queue(topic=client.create(12))
-    neighbour = next(index for index in range(1, 12) if client.leader(queue.topic, index)() == client.leader(queue.topic)())
+    neighbour = next(
+        index for index in range(1, 12) if client.leader(queue.topic, index)() == client.leader(queue.topic)()
+    )
     session = queue.session()
     for session.partition in (0, neighbour):
         client.produce(queue.topic, records.build("a"), session.partition)
         session.take()
 
-    assert session.acknowledge(Topics=topic_rows(queue.topic_id, {0: [(7, 7, ACCEPT)], neighbour: [(0, 0, ACCEPT)]})) == INVALID_REQUEST
+    assert (
+        session.acknowledge(Topics=topic_rows(queue.topic_id, {0: [(7, 7, ACCEPT)], neighbour: [(0, 0, ACCEPT)]}))
+        == INVALID_REQUEST
+    )
     assert [queue.progress(0), queue.progress(neighbour)] == [(0, 1), (1, 0)]
 
 

@@ -1,4 +1,5 @@
 """Queues with tiered records, and after a restore from a backup."""
+
 import pytest
 
 from harness import tiered_topic

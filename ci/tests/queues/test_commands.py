@@ -1,4 +1,5 @@
 """`ouzel queue`, and the redrive of the admin API."""
+
 import gzip
 import json
 import os
@@ -16,7 +17,17 @@ from harness import wire
 from harness.brokers import CHANGE_HEADERS
 from harness.connections import acl, log_in
 from harness.nodes import nodes_of
-from harness.queues import ATTEMPTS, BACKOFF_MS, COPIES_RECORDS, DEAD_LETTERS, ISOLATION, LOCK_MS, ORDER, START, TAKES_DEAD_LETTERS
+from harness.queues import (
+    ATTEMPTS,
+    BACKOFF_MS,
+    COPIES_RECORDS,
+    DEAD_LETTERS,
+    ISOLATION,
+    LOCK_MS,
+    ORDER,
+    START,
+    TAKES_DEAD_LETTERS,
+)
 from harness.security.deployment import ADMIN, Deployment, basic, password_of
 from harness.transactions.client import WITHIN_S, eventually, fresh
 
@@ -37,7 +48,9 @@ class Commands:
         return [self.node.binary, "queue", action, self.name, "--bootstrap", self.node.native, *map(str, words)]
 
     def run(self, action, *words, status=0):
-        done = subprocess.run(self.words(action, *words), capture_output=True, text=True, cwd=self.directory, timeout=2 * WITHIN_S)
+        done = subprocess.run(
+            self.words(action, *words), capture_output=True, text=True, cwd=self.directory, timeout=2 * WITHIN_S
+        )
         assert done.returncode == status, done.stderr
         return done
 
@@ -46,10 +59,15 @@ class Commands:
 
     def work(self, script, *flags):
         """Runs a worker to its end. Returns the outcome of each job."""
-        return [json.loads(line) for line in self.run("work", "--json", *flags, "--", "sh", "-c", script).stdout.splitlines()]
+        return [
+            json.loads(line)
+            for line in self.run("work", "--json", *flags, "--", "sh", "-c", script).stdout.splitlines()
+        ]
 
     def start(self, script, *flags):
-        worker = subprocess.Popen(self.words("work", *flags, "--", "sh", "-c", script), cwd=self.directory, stderr=subprocess.PIPE, text=True)
+        worker = subprocess.Popen(
+            self.words("work", *flags, "--", "sh", "-c", script), cwd=self.directory, stderr=subprocess.PIPE, text=True
+        )
         self.testbed.enter_context(worker)
         self.testbed.callback(worker.kill)
         return worker
@@ -71,7 +89,10 @@ class Commands:
         return [json.loads(line) for line in self.node.run("consume", topic, "-e", "--format", "json").splitlines()]
 
     def topics(self):
-        return {row["topic"] for row in json.loads(self.node.run("topic", "list", "--json"))["topics"]} & {self.name, self.letters}
+        return {row["topic"] for row in json.loads(self.node.run("topic", "list", "--json"))["topics"]} & {
+            self.name,
+            self.letters,
+        }
 
     def own_settings(self):
         settings = json.loads(self.node.run("group", "settings", self.name, "--json"))["settings"]
@@ -82,8 +103,13 @@ class Commands:
 
     def expect_jobs(self, **expected):
         def counts():
-            rows = [row for row in json.loads(self.node.run("queue", "list", "--json"))["groups"] if row["group"] == self.name]
+            rows = [
+                row
+                for row in json.loads(self.node.run("queue", "list", "--json"))["groups"]
+                if row["group"] == self.name
+            ]
             return {name: row["jobs"][name] for row in rows for name in expected}
+
         assert eventually(expected, counts) == expected
 
 
@@ -93,11 +119,23 @@ def jobs(testbed, broker):
 
 
 def test_a_new_queue_has_safe_defaults_and_reports_jobs_before_its_first_worker(jobs):
-    assert jobs.json("create") == {"queue": jobs.name, "created": True, "partitions": 6, "dead_letter_topic": jobs.letters}
-    assert jobs.own_settings() == {START: "earliest", ISOLATION: "read_committed", BACKOFF_MS: "10000", DEAD_LETTERS: jobs.letters,
-                                   COPIES_RECORDS: "true"}
+    assert jobs.json("create") == {
+        "queue": jobs.name,
+        "created": True,
+        "partitions": 6,
+        "dead_letter_topic": jobs.letters,
+    }
+    assert jobs.own_settings() == {
+        START: "earliest",
+        ISOLATION: "read_committed",
+        BACKOFF_MS: "10000",
+        DEAD_LETTERS: jobs.letters,
+        COPIES_RECORDS: "true",
+    }
     for topic, retention_ms in (jobs.name, 30 * 24 * 3_600_000), (jobs.letters, -1):
-        assert json.loads(jobs.node.run("topic", "describe", topic, "--json"))["configs"]["retention.ms"] == str(retention_ms)
+        assert json.loads(jobs.node.run("topic", "describe", topic, "--json"))["configs"]["retention.ms"] == str(
+            retention_ms
+        )
 
     jobs.add(*"abc")
     jobs.expect_jobs(waiting=3)
@@ -153,7 +191,9 @@ def test_mistakes_are_refused_and_leave_nothing_behind(jobs):
 def test_the_exit_code_accepts_rejects_or_retries_a_job(jobs):
     jobs.run("create", "--backoff", 0, "--attempts", 2)
     jobs.add(0, 65, 1)
-    outcomes = sorted((job["offset"], job["attempt"], job["outcome"]) for job in jobs.work('echo noise; exit "$(cat)"', "--count", 4))
+    outcomes = sorted(
+        (job["offset"], job["attempt"], job["outcome"]) for job in jobs.work('echo noise; exit "$(cat)"', "--count", 4)
+    )
 
     assert outcomes == [(0, 1, "accepted"), (1, 1, "rejected"), (2, 1, "failed"), (2, 2, "failed")]
     jobs.expect_jobs(waiting=0, locked=0, dead=2)
@@ -173,7 +213,11 @@ def test_a_command_does_not_inherit_the_secrets_of_its_worker(testbed):
     node.run("queue", "create", "mail")
     node.run("produce", "mail", lines="a\n")
 
-    login = {**deployment.login(ADMIN, deployment.admin_password), "OUZEL_TOKEN_FILE": deployment.token_file, "SMTP_PASSWORD": "its own"}
+    login = {
+        **deployment.login(ADMIN, deployment.admin_password),
+        "OUZEL_TOKEN_FILE": deployment.token_file,
+        "SMTP_PASSWORD": "its own",
+    }
     printed = node.run("queue", "work", "mail", "--count", 1, "--", "env", login=login)
     names = {line.partition("=")[0] for line in printed.splitlines()}
     assert {name for name in names if name.startswith("OUZEL_")} == {"OUZEL_ADMIN", "OUZEL_BOOTSTRAP", "OUZEL_CA_FILE"}
@@ -188,7 +232,10 @@ def test_a_command_is_pointed_at_the_cluster_of_its_worker_and_not_at_the_active
 
 def test_a_key_that_fits_no_variable_and_an_unread_value_do_not_stop_the_worker(jobs):
     jobs.run("create")
-    jobs.add(*(json.dumps({"key": key, "value": "v" * 200_000}) for key in ("a\0b", "k" * 200_000)), flags=["--format", "json"])
+    jobs.add(
+        *(json.dumps({"key": key, "value": "v" * 200_000}) for key in ("a\0b", "k" * 200_000)),
+        flags=["--format", "json"],
+    )
     assert [job["outcome"] for job in jobs.work('test -z "${JOB_KEY+set}"', "--count", 2)] == ["accepted"] * 2
 
 
@@ -271,8 +318,17 @@ def test_a_redrive_moves_each_letter_once(jobs):
 def test_a_large_redrive_keeps_the_order_of_its_letters(jobs):
     jobs.run("create")
     values = [str(number) for number in range(1200)] + ["x" * 300_000, "last"]
-    headers = [{"name": f"__dlq.errors.{name}", "value": value} for name, value in (("topic", jobs.name), ("group", jobs.name), ("partition", "1"))]
-    jobs.node.run("produce", jobs.letters, "--format", "json", lines="".join(json.dumps({"value": value, "headers": headers}) + "\n" for value in values))
+    headers = [
+        {"name": f"__dlq.errors.{name}", "value": value}
+        for name, value in (("topic", jobs.name), ("group", jobs.name), ("partition", "1"))
+    ]
+    jobs.node.run(
+        "produce",
+        jobs.letters,
+        "--format",
+        "json",
+        lines="".join(json.dumps({"value": value, "headers": headers}) + "\n" for value in values),
+    )
 
     assert jobs.json("redrive")["moved"] == len(values)
     assert [job["value"] for job in jobs.records(jobs.name)] == values and jobs.records(jobs.letters) == []
@@ -297,13 +353,22 @@ def test_a_replayed_job_has_its_partition_and_headers_and_a_new_timestamp(jobs, 
     assert again["timestamp"] > letter["timestamp"]
 
 
-@pytest.mark.parametrize(("changed", "reason"), [({"group": "other"}, "belongs to group other"), ({"topic": "other"}, "not among the topics"),
-                                                 ({"partition": "77"}, "no partition 77"), ({"partition": "x"}, "not a dead letter")])
+@pytest.mark.parametrize(
+    ("changed", "reason"),
+    [
+        ({"group": "other"}, "belongs to group other"),
+        ({"topic": "other"}, "not among the topics"),
+        ({"partition": "77"}, "no partition 77"),
+        ({"partition": "x"}, "not a dead letter"),
+    ],
+)
 def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, changed, reason):
     jobs.run("create")
     jobs.kill("before")
     headers = {"topic": jobs.name, "group": jobs.name, "partition": "0"} | changed
-    jobs.node.run("produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n")
+    jobs.node.run(
+        "produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n"
+    )
     jobs.kill("after")
 
     error = jobs.run("redrive", status=1).stderr
@@ -351,7 +416,9 @@ def test_a_redrive_only_reads_another_dead_letter_topic_if_the_user_names_it(job
     jobs.node.run("topic", "create", other, "-c", "errors.deadletterqueue.group.enable=true")
     jobs.node.run("group", "alter", jobs.name, "-c", f"errors.deadletterqueue.topic.name={other}")
     headers = {"topic": jobs.name, "group": jobs.name, "partition": "0"}
-    jobs.node.run("produce", other, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="forged\n")
+    jobs.node.run(
+        "produce", other, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="forged\n"
+    )
 
     assert f"add --dead-letter-topic {other}" in jobs.run("redrive", status=1).stderr
     with pytest.raises(urllib.error.HTTPError, match="400"):
@@ -364,7 +431,9 @@ def test_a_redrive_only_reads_another_dead_letter_topic_if_the_user_names_it(job
 def test_a_redrive_quotes_only_the_start_of_a_long_header(jobs, header):
     jobs.run("create")
     headers = {"topic": jobs.name, "group": jobs.name, "partition": "0", header: "x" * 100_000}
-    jobs.node.run("produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n")
+    jobs.node.run(
+        "produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n"
+    )
     assert len(redrive_over_http(jobs)["stuck"][0]["reason"]) < 400
 
 
@@ -378,7 +447,9 @@ def test_a_dry_run_does_not_suggest_deleting_the_letters_that_it_has_not_moved(j
 
 @pytest.mark.parametrize(("header_count", "batch_bytes"), [(500, 1500), (4097, 1 << 20)])
 def test_a_job_with_too_many_headers_is_neither_copied_nor_replayed(jobs, header_count, batch_bytes):
-    jobs.node.run("topic", "create", jobs.letters, "-c", f"{TAKES_DEAD_LETTERS}=true", "-c", f"max.message.bytes={batch_bytes}")
+    jobs.node.run(
+        "topic", "create", jobs.letters, "-c", f"{TAKES_DEAD_LETTERS}=true", "-c", f"max.message.bytes={batch_bytes}"
+    )
     jobs.run("create")
     jobs.kill("job", flags=["-p", 0, *["-Hh"] * header_count])
 
@@ -433,17 +504,36 @@ def test_a_redrive_over_http_needs_every_permission_and_the_page_of_the_console(
     node.run("queue", "work", "mail", "--count", 3, "--", "sh", "-c", "exit 65")
     assert eventually(3, lambda: json.loads(node.run("queue", "describe", "mail", "--json"))["dead_letters"]) == 3
 
-    needs = [("Describe", "Group", "*"), ("DescribeConfigs", "Group", "*"), ("Read", "Topic", "dlq.mail"), ("Delete", "Topic", "dlq.mail"),
-             ("Write", "Topic", "mail")]
+    needs = [
+        ("Describe", "Group", "*"),
+        ("DescribeConfigs", "Group", "*"),
+        ("Read", "Topic", "dlq.mail"),
+        ("Delete", "Topic", "dlq.mail"),
+        ("Write", "Topic", "mail"),
+    ]
     users = {f"without-{need[0]}": [other for other in needs if other != need] for need in needs}
     admin = log_in(node)
     admin.add_users("exact", *users)
-    admin.grant(*(acl(user, *need) for user, granted in {"exact": needs, **users}.items() for need in [*granted, ("Describe", "Topic", "*")]))
+    admin.grant(
+        *(
+            acl(user, *need)
+            for user, granted in {"exact": needs, **users}.items()
+            for need in [*granted, ("Describe", "Topic", "*")]
+        )
+    )
 
     real = {"dry_run": False}
     assert {user: post(user, real) for user in users} == dict.fromkeys(users, 403)
-    assert [post("exact", real, Origin="https://evil.example"), post("exact", {}), post("exact", real, "absent")] == [403, 400, 400]
-    assert [post("exact", {"dry_run": True}), post("exact", real | {"count": 2}), post("exact", real)] == [(3, 0), (2, 1), (1, 0)]
+    assert [post("exact", real, Origin="https://evil.example"), post("exact", {}), post("exact", real, "absent")] == [
+        403,
+        400,
+        400,
+    ]
+    assert [post("exact", {"dry_run": True}), post("exact", real | {"count": 2}), post("exact", real)] == [
+        (3, 0),
+        (2, 1),
+        (1, 0),
+    ]
     assert node.run("queue", "work", "mail", "--count", 3).split() == list("abc")
     assert post("exact", real | {"topics": ["payments"]}) == 403
     assert "from topic dlq.mail to topic mail" in node.logged()
@@ -482,7 +572,16 @@ def test_a_user_who_may_not_read_settings_can_still_create_a_consumer_group_with
     admin.add_users("reader")
     admin.grant(acl("reader", "Read", "Group", "billing"), acl("reader", "Read", "Topic", "orders"))
 
-    node.run("group", "reset-offsets", "billing", "--topic", "orders", "--to-earliest", "--execute", login=deployment.login("reader"))
+    node.run(
+        "group",
+        "reset-offsets",
+        "billing",
+        "--topic",
+        "orders",
+        "--to-earliest",
+        "--execute",
+        login=deployment.login("reader"),
+    )
     assert json.loads(node.run("group", "describe", "billing", "--json"))["kind"] == "Classic"
 
 
@@ -523,7 +622,14 @@ def batch_of(records, count):
 
 def record_with_headers(header_count):
     value = os.urandom(header_count // 400)
-    body = bytes(3) + wire.varint(-1) + wire.varint(len(value)) + value + wire.varint(header_count) + bytes(2 * header_count)
+    body = (
+        bytes(3)
+        + wire.varint(-1)
+        + wire.varint(len(value))
+        + value
+        + wire.varint(header_count)
+        + bytes(2 * header_count)
+    )
     return wire.varint(len(body)) + body
 
 
@@ -546,11 +652,18 @@ def test_millions_of_headers_cost_neither_a_node_nor_a_command_much_memory(testb
     jobs.add("honest")
 
     before = broker.memory_bytes("VmHWM")
-    request = urllib.request.Request(f"http://{broker.admin}/api/v1/groups/{jobs.name}/redrive", b'{"dry_run": true}', CHANGE_HEADERS)
+    request = urllib.request.Request(
+        f"http://{broker.admin}/api/v1/groups/{jobs.name}/redrive", b'{"dry_run": true}', CHANGE_HEADERS
+    )
     with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
         assert "more than the limit" in json.load(response)["stuck"][0]["reason"]
     assert broker.memory_bytes("VmHWM") - before < 64 << 20
 
-    assert peak_mib([broker.binary, "consume", jobs.name, "-b", broker.native, "--from", "earliest", "--count", "1", "--json"])[1] < 200
+    assert (
+        peak_mib(
+            [broker.binary, "consume", jobs.name, "-b", broker.native, "--from", "earliest", "--count", "1", "--json"]
+        )[1]
+        < 200
+    )
     errors, mib = peak_mib(jobs.words("work", "--count", 2, "--", "true"))
     assert "failed a job" in errors and mib < 200

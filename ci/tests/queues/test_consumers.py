@@ -1,4 +1,5 @@
 """The share consumers of confluent-kafka and of Kafka's Java client."""
+
 import pytest
 
 from harness.queues import ATTEMPTS, BACKOFF_MS, LOCK_MS, ORDER
@@ -24,11 +25,15 @@ def test_workers_get_retries_in_the_order_of_each_key(testbed, new_queue, librar
     workers.start(library, 3)
     jobs = [{"key": str(offset % KEY_COUNT), "value": str(offset) + "!" * (offset % 7 == 0)} for offset in range(250)]
     for index, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
-        workers.produce(jobs[50 * index:][:50], codec)
+        workers.produce(jobs[50 * index :][:50], codec)
     workers.wait_for((len(jobs), 0), queue.progress)
 
     by_key = lambda deliveries: sorted(deliveries, key=lambda delivery: delivery[0] % KEY_COUNT)
-    expected = [(offset, count, job["value"]) for offset, job in enumerate(jobs) for count in range(1, 2 + job["value"].count("!"))]
+    expected = [
+        (offset, count, job["value"])
+        for offset, job in enumerate(jobs)
+        for count in range(1, 2 + job["value"].count("!"))
+    ]
     assert by_key(one[1:] for one in workers.deliveries()) == by_key(expected)
 
 
@@ -71,7 +76,12 @@ def test_no_job_is_lost_when_workers_leaders_and_coordinators_fail(testbed, brok
     for library in (JAVA, CONFLUENT):
         workers.start(library, 10)
 
-    faults = [restart_workers, lambda: restart(leader), lambda: restart(coordinator), lambda: broker.order("drain", leader.id)]
+    faults = [
+        restart_workers,
+        lambda: restart(leader),
+        lambda: restart(coordinator),
+        lambda: broker.order("drain", leader.id),
+    ]
     step = JOB_COUNT // len(faults)
     for first, fault in zip(range(0, JOB_COUNT, step), faults):
         workers.occupy(numbered(range(first, first + step)))

@@ -1,4 +1,5 @@
 """The broker's `group.share.*` settings, which are the cluster-wide defaults of share groups."""
+
 import json
 import os
 import re
@@ -115,8 +116,16 @@ def test_the_command_shows_where_a_value_comes_from(broker):
         assert re.search(row, printed), printed
 
 
-@pytest.mark.parametrize("key, value", [("max.record.lock.duration.ms", "120000"), ("min.session.timeout.ms", "45000"),
-                                        ("max.share.sessions", "10"), ("enable", "false"), ("delivery.count.limt", "3")])
+@pytest.mark.parametrize(
+    "key, value",
+    [
+        ("max.record.lock.duration.ms", "120000"),
+        ("min.session.timeout.ms", "45000"),
+        ("max.share.sessions", "10"),
+        ("enable", "false"),
+        ("delivery.count.limt", "3"),
+    ],
+)
 def test_a_setting_without_effect_gets_a_warning(testbed, key, value):
     printed = configuration(testbed, variables={f"group.share.{key}": value})
     assert "not applied as written: KAFKA_GROUP_SHARE_" in printed
@@ -124,6 +133,7 @@ def test_a_setting_without_effect_gets_a_warning(testbed, key, value):
 
 def expect_setting(queue, key, value, source):
     """Waits until every node describes a setting of the group with this value and source."""
+
     def described(address):
         response = queue.client.must(lambda: address, "DescribeConfigs", 4, **settings_fields(queue.group, {}))
         return next((row["Value"], row["ConfigSource"]) for row in only(response, "Configs") if row["Name"] == key)
@@ -141,7 +151,13 @@ def alter_cluster(client, settings):
 def configuration(testbed, *arguments, variables=None):
     """Returns the output of `ouzel config`. `variables` are broker settings, which it gets as KAFKA_* variables."""
     environment = {"KAFKA_" + key.upper().replace(".", "_"): value for key, value in (variables or {}).items()}
-    done = subprocess.run([testbed.binary, "config", *arguments], env=os.environ | environment, text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=WITHIN_S)
+    done = subprocess.run(
+        [testbed.binary, "config", *arguments],
+        env=os.environ | environment,
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        timeout=WITHIN_S,
+    )
     assert done.returncode == 0, done.stdout
     return done.stdout

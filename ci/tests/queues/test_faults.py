@@ -1,4 +1,5 @@
 """Queues across restarts, new leaders and coordinators, moves, repairs, rescues and recoveries."""
+
 import pathlib
 import shutil
 import time
@@ -18,11 +19,26 @@ from .marks import on_one_node_and_on_three, own_broker
 def across(client, new_queue, disrupt, prepare=lambda _: None, keeps_locks=False):
     """Checks that a disruption of the leader keeps the state of each job. The locks end, unless it `keeps_locks`."""
     dead_letters = client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
-    queue = new_queue({ORDER: "key", BACKOFF_MS: 900_000, BACKOFF_MS_MAX: 900_000, queues.DEAD_LETTERS: dead_letters, queues.COPIES_RECORDS: "true"})
+    queue = new_queue(
+        {
+            ORDER: "key",
+            BACKOFF_MS: 900_000,
+            BACKOFF_MS_MAX: 900_000,
+            queues.DEAD_LETTERS: dead_letters,
+            queues.COPIES_RECORDS: "true",
+        }
+    )
     client.delete(dead_letters)
     prepare(queue)
 
-    queue.add(("a", "released"), "accepted", "rejected", ("b", "locked"), ("a", "behind the released one"), ("b", "behind the locked one"))
+    queue.add(
+        ("a", "released"),
+        "accepted",
+        "rejected",
+        ("b", "locked"),
+        ("a", "behind the released one"),
+        ("b", "behind the locked one"),
+    )
     before = queue.session()
     before.take(4)
     assert before.acknowledge((0, 2, RELEASE, ACCEPT, REJECT)) == errors.NONE
@@ -45,6 +61,7 @@ def test_jobs_keep_their_states_across_a_kill_and_another_number_of_shards(broke
     def restart(_):
         broker.shards += 1
         broker.restart()
+
     across(client, new_queue, restart)
 
 
@@ -55,6 +72,7 @@ def test_jobs_keep_their_states_across_a_move_and_the_loss_of_the_leader(broker,
         leader = placement.leader_of(broker, queue)
         placement.kill(broker, leader)
         client.addresses.remove(leader.bootstrap)
+
     across(client, new_queue, lambda queue: placement.rotate(broker, queue.topic), keeps_locks=True)
     across(client, new_queue, kill_leader, lambda queue: placement.separate(broker, queue))
 
@@ -141,7 +159,11 @@ def test_a_repair_costs_no_job_and_no_attempt(broker, queue):
     broker.order("verify", queue.topic)
 
     leader.end(is_clean=True)
-    [segment] = [path for path in pathlib.Path(leader.data).glob("partitions/*/*.segment") if b"job number 1" in path.read_bytes()]
+    [segment] = [
+        path
+        for path in pathlib.Path(leader.data).glob("partitions/*/*.segment")
+        if b"job number 1" in path.read_bytes()
+    ]
     segment.write_bytes(segment.read_bytes().replace(b"job number 1", b"job number ?"))
     launch.start(broker)
 

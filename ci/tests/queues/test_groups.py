@@ -1,4 +1,5 @@
 """The members, start offsets and settings of share groups."""
+
 import collections
 import json
 
@@ -6,7 +7,20 @@ import pytest
 
 from harness import schemas
 from harness.nodes import nodes_of
-from harness.queues import ACCEPT, ATTEMPTS, BACKOFF_MS, DELAY_MS, ISOLATION, LOCK_MS, LOCKS, ORDER, START, Member, Queue, values
+from harness.queues import (
+    ACCEPT,
+    ATTEMPTS,
+    BACKOFF_MS,
+    DELAY_MS,
+    ISOLATION,
+    LOCK_MS,
+    LOCKS,
+    ORDER,
+    START,
+    Member,
+    Queue,
+    values,
+)
 from harness.transactions import errors, records
 from harness.transactions.client import error_of, eventually, fresh
 
@@ -16,15 +30,30 @@ pytestmark = shares_the_broker
 
 HOUR_MS = 3_600_000
 CONSUMER = {"MemberId": "member", "RebalanceTimeoutMs": 60_000, "SubscribedTopicNames": ["any"], "TopicPartitions": []}
-BAD_SETTINGS = {START: ["none", "by_duration:", "by_duration:1h", "by_duration:-PT1H"], LOCK_MS: [999, 12 * HOUR_MS + 1, "x"], ATTEMPTS: [0, 101],
-                LOCKS: [99, 4001], ISOLATION: ["serializable"], BACKOFF_MS: [-1], DELAY_MS: [-1], ORDER: ["value"], "unknown": [1]}
+BAD_SETTINGS = {
+    START: ["none", "by_duration:", "by_duration:1h", "by_duration:-PT1H"],
+    LOCK_MS: [999, 12 * HOUR_MS + 1, "x"],
+    ATTEMPTS: [0, 101],
+    LOCKS: [99, 4001],
+    ISOLATION: ["serializable"],
+    BACKOFF_MS: [-1],
+    DELAY_MS: [-1],
+    ORDER: ["value"],
+    "unknown": [1],
+}
 
 
 def test_a_bad_heartbeat_gets_its_error_and_the_member_stays(queue):
     member = queue.join()
     assert error_of(member.heartbeat(MemberId="stranger")) == errors.UNKNOWN_MEMBER_ID
     assert error_of(member.heartbeat(MemberEpoch=member.epoch + 1)) == errors.FENCED_MEMBER_EPOCH
-    for changes in [{"MemberId": ""}, {"MemberEpoch": -2}, {"RackId": ""}, {"SubscribedTopicNames": None}, {"SubscribedTopicNames": []}]:
+    for changes in [
+        {"MemberId": ""},
+        {"MemberEpoch": -2},
+        {"RackId": ""},
+        {"SubscribedTopicNames": None},
+        {"SubscribedTopicNames": []},
+    ]:
         assert error_of(Member(queue).heartbeat(**changes)) == errors.INVALID_REQUEST, changes
 
     assert member.partitions() == [0]
@@ -32,10 +61,20 @@ def test_a_bad_heartbeat_gets_its_error_and_the_member_stays(queue):
 
 
 def test_a_share_group_refuses_the_requests_of_consumer_groups(queue):
-    joined = queue.ask("JoinGroup", 5, SessionTimeoutMs=30_000, RebalanceTimeoutMs=30_000, ProtocolType="consumer", Protocols=[{"Name": "range"}])
+    joined = queue.ask(
+        "JoinGroup",
+        5,
+        SessionTimeoutMs=30_000,
+        RebalanceTimeoutMs=30_000,
+        ProtocolType="consumer",
+        Protocols=[{"Name": "range"}],
+    )
     assert error_of(joined) == errors.INCONSISTENT_GROUP_PROTOCOL
     for version in (8, 9):
-        assert error_of(queue.ask("OffsetCommit", version, Topics=[{"Name": queue.topic, "Partitions": [{}]}])) == errors.GROUP_ID_NOT_FOUND
+        assert (
+            error_of(queue.ask("OffsetCommit", version, Topics=[{"Name": queue.topic, "Partitions": [{}]}]))
+            == errors.GROUP_ID_NOT_FOUND
+        )
     assert error_of(queue.ask("ConsumerGroupHeartbeat", 1, **CONSUMER)) == errors.GROUP_ID_NOT_FOUND
     assert error_of(queue.ask("ConsumerGroupDescribe", 1, GroupIds=[queue.group])) == errors.GROUP_ID_NOT_FOUND
     assert queue.progress() == (0, 0)
@@ -45,7 +84,12 @@ def test_a_consumer_group_refuses_the_requests_of_share_groups(client):
     queue = Queue(client, client.create())
     client.commit(queue.group, queue.topic, 7)
 
-    found = [error_of(Member(queue).heartbeat()), error_of(queue.describe()), queue.try_reset(0), queue.try_delete_offsets()]
+    found = [
+        error_of(Member(queue).heartbeat()),
+        error_of(queue.describe()),
+        queue.try_reset(0),
+        queue.try_delete_offsets(),
+    ]
     assert found == [errors.GROUP_ID_NOT_FOUND] * 4
     assert client.committed(queue.group, queue.topic) == (errors.NONE, 7)
 
@@ -53,7 +97,10 @@ def test_a_consumer_group_refuses_the_requests_of_share_groups(client):
 def test_a_group_is_listed_with_its_type_and_its_state(queue):
     def listed(kind):
         rows = queue.ask("ListGroups", 5, TypesFilter=[kind])["Groups"]
-        return [(row["GroupType"], row["ProtocolType"], row["GroupState"]) for row in rows if row["GroupId"] == queue.group]
+        return [
+            (row["GroupType"], row["ProtocolType"], row["GroupState"]) for row in rows if row["GroupId"] == queue.group
+        ]
+
     assert listed("share") == [("share", "share", "Empty")]
 
     queue.join()
@@ -73,6 +120,7 @@ def test_the_members_of_a_wide_topic_get_windows_that_cover_it_evenly(client, ne
     def loads():
         assignments = [member.partitions() for member in members]
         return [len(one) for one in assignments], list(collections.Counter(sum(assignments, [])).values())
+
     queue = new_queue(topic=client.create(96))
     members = [queue.join() for _ in range(3)]
 
@@ -80,7 +128,9 @@ def test_the_members_of_a_wide_topic_get_windows_that_cover_it_evenly(client, ne
     assert eventually(expected, loads) == expected
 
 
-@pytest.mark.parametrize(("start", "first"), [("earliest", "old"), ("by_duration:PT1H", "recent"), ("latest", "after the assignment")])
+@pytest.mark.parametrize(
+    ("start", "first"), [("earliest", "old"), ("by_duration:PT1H", "recent"), ("latest", "after the assignment")]
+)
 def test_the_start_is_fixed_before_the_first_assignment(client, new_queue, start, first):
     topic = client.create()
     client.append(topic, "old", timestamp=records.now_ms() - 2 * HOUR_MS)
@@ -93,7 +143,13 @@ def test_the_start_is_fixed_before_the_first_assignment(client, new_queue, start
 
 def test_an_added_partition_starts_at_its_beginning(client, new_queue):
     queue = new_queue({START: "latest"})
-    client.must(client.any_node, "CreatePartitions", 3, Topics=[{"Name": queue.topic, "Count": 2, "Assignments": None}], TimeoutMs=30_000)
+    client.must(
+        client.any_node,
+        "CreatePartitions",
+        3,
+        Topics=[{"Name": queue.topic, "Count": 2, "Assignments": None}],
+        TimeoutMs=30_000,
+    )
     client.wait_for_partitions(queue.topic, 2)
     client.produce(queue.topic, records.build("a"), 1)
 
@@ -103,9 +159,19 @@ def test_an_added_partition_starts_at_its_beginning(client, new_queue):
 
 def test_the_jobs_of_an_added_partition_are_reported_without_a_worker(broker, client, new_queue):
     def reported(node):
-        return [(row["partition"], row["lag"]) for row in json.loads(node.run("group", "describe", queue.group, "--json"))["offsets"]]
+        return [
+            (row["partition"], row["lag"])
+            for row in json.loads(node.run("group", "describe", queue.group, "--json"))["offsets"]
+        ]
+
     queue = new_queue({START: "latest"})
-    client.must(client.any_node, "CreatePartitions", 3, Topics=[{"Name": queue.topic, "Count": 3, "Assignments": None}], TimeoutMs=30_000)
+    client.must(
+        client.any_node,
+        "CreatePartitions",
+        3,
+        Topics=[{"Name": queue.topic, "Count": 3, "Assignments": None}],
+        TimeoutMs=30_000,
+    )
     client.wait_for_partitions(queue.topic, 3)
     client.produce(queue.topic, records.build("abc"), 1)
 

@@ -1,4 +1,5 @@
 """Runs the commands and the workers of docs/guides/queues.md as the page shows them."""
+
 import json
 import pathlib
 import re
@@ -63,10 +64,15 @@ def test_a_worker_rejects_a_job_and_gets_its_dead_letter_again(testbed, language
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_on_sigterm_a_worker_finishes_its_job_and_leaves_without_failing_the_others(testbed, language):
     def slow(source):
-        source = source.replace("def send(address):", "def send(address):\n    print('started'); __import__('time').sleep(2)")
-        return source.replace("throws IOException {", """throws IOException {
+        source = source.replace(
+            "def send(address):", "def send(address):\n    print('started'); __import__('time').sleep(2)"
+        )
+        return source.replace(
+            "throws IOException {",
+            """throws IOException {
             System.out.println("started");
-            java.util.concurrent.locks.LockSupport.parkNanos(2_000_000_000L);""")
+            java.util.concurrent.locks.LockSupport.parkNanos(2_000_000_000L);""",
+        )
 
     broker = testbed.ouzel()
     broker.run("queue", "create", "mail")
@@ -104,7 +110,9 @@ def test_the_reference_has_every_group_setting(broker):
 @own_broker()
 def test_the_commands_name_the_remedies_for_a_late_start_a_pipe_and_a_deletion(broker, mail):
     mail.add("early")
-    assert "closest matches are ouzel.share.retry.backoff.ms," in shell(broker, "ouzel group alter mail -c share.retry.backoff.ms=1", status=1)
+    assert "closest matches are ouzel.share.retry.backoff.ms," in shell(
+        broker, "ouzel group alter mail -c share.retry.backoff.ms=1", status=1
+    )
     assert "warning" not in shell(broker, f"ouzel group alter mail -c {START}=latest")
     assert "--count" in shell(broker, "ouzel consume mail --queue mail --timeout-ms 100 | cat")
     mail.join().leave()
@@ -135,7 +143,9 @@ def test_a_partition_with_several_workers_does_not_count_as_uncommitted(broker, 
     mail.start()
     for _ in range(3):
         mail.join()
-    assert [row["uncommitted_partitions"] for row in json.loads(broker.get("/api/v1/cluster/groups")[1])["groups"]] == [0]
+    assert [row["uncommitted_partitions"] for row in json.loads(broker.get("/api/v1/cluster/groups")[1])["groups"]] == [
+        0
+    ]
 
 
 @pytest.mark.parametrize("remedy", ["create", pytest.param("alter", marks=pytest.mark.slow)])
@@ -163,7 +173,9 @@ def start_worker(testbed, broker, language="python", edit=str):
     source.write_text(edit(Section(PAGE, "Write a worker").blocks(language)))
     runner = [sys.executable, "-u"] if language == "python" else ["java", "-cp", f"{testbed.installed.jars()}/*"]
     # A suite in the background ignores SIGINT, and its children would inherit that.
-    worker = Program(["env", "--default-signal=INT", *runner, str(source), broker.bootstrap], testbed.path("worker.log"))
+    worker = Program(
+        ["env", "--default-signal=INT", *runner, str(source), broker.bootstrap], testbed.path("worker.log")
+    )
     testbed.start(worker)
     return worker
 
@@ -175,7 +187,9 @@ def shell(broker, line, **options):
 
 def expect_jobs(broker, **expected):
     """Waits until the only queue has these job counts."""
+
     def counts():
         [queue] = json.loads(broker.run("queue", "list", "--json"))["groups"]
         return {name: queue["jobs"][name] for name in expected}
+
     assert until(expected, counts, within_s=60) == expected

@@ -1,4 +1,5 @@
 """Order by key across planned changes of the leader (rule S16). A leader waits only 1 s for acknowledgements."""
+
 import concurrent.futures
 import json
 
@@ -56,6 +57,7 @@ def test_a_running_job_keeps_its_key_across_the_restart_of_a_single_node(broker,
     def restart():
         assert broker.stop()
         broker.start()
+
     # Some of the groups have their coordinator or their connection on another shard than the partition.
     across(queue, restart, [new_queue({ORDER: "key"}, queue.topic) for _ in range(5)])
 
@@ -67,6 +69,7 @@ def test_a_running_job_keeps_its_key_across_the_restart_of_its_leader(broker, qu
     def restart():
         leader.end(is_clean=True)
         launch.start(broker)
+
     leader, coordinator = placement.separate(broker, queue)
     if is_coordinator:
         leader = coordinator

@@ -1,4 +1,5 @@
 """Small deliveries from large batches, which the leader serves from excerpts."""
+
 import re
 
 import pytest
@@ -18,8 +19,12 @@ def broker(testbed):
 
 @pytest.fixture
 def topic(broker, client):
-    topic = tiered_topic.TieredTopic(broker, tiered_topic.TIERED | {"max.message.bytes": 4 << 20}, batch_record_count=1_000)
-    client.topic_ids[topic.name] = only(client.must(client.any_node, "Metadata", 12, Topics=[{"Name": topic.name}]), "TopicId")
+    topic = tiered_topic.TieredTopic(
+        broker, tiered_topic.TIERED | {"max.message.bytes": 4 << 20}, batch_record_count=1_000
+    )
+    client.topic_ids[topic.name] = only(
+        client.must(client.any_node, "Metadata", 12, Topics=[{"Name": topic.name}]), "TopicId"
+    )
     return topic
 
 
@@ -30,7 +35,10 @@ def finish_singly(session, count):
 @pytest.mark.parametrize("settings", [{}, {ORDER: "key"}], ids=["unordered", "ordered"])
 def test_single_jobs_do_not_each_download_their_batch(broker, topic, new_queue, settings):
     def downloaded_mib():
-        return float(re.search(r'ouzel_bucket_bytes_total{request="get"} (.+)', broker.get("/metrics")[1])[1]) / tiered_topic.MIB
+        return (
+            float(re.search(r'ouzel_bucket_bytes_total{request="get"} (.+)', broker.get("/metrics")[1])[1])
+            / tiered_topic.MIB
+        )
 
     numbers = topic.produce(3, topic.producer(**LARGE_BATCHES))
     topic.batch_record_count = 8

@@ -1,4 +1,5 @@
 """Queues with many groups, with full tables, and on a full disk."""
+
 import os
 import pathlib
 import re
@@ -8,7 +9,18 @@ import pytest
 
 from harness import brokers, full_disk, wire
 from harness.connections import acl, log_in
-from harness.queues import ACCEPT, BACKOFF_MS, BACKOFF_MS_MAX, LOCK_MS, LOCKS, RELEASE, RENEW, Queue, Session, topic_rows
+from harness.queues import (
+    ACCEPT,
+    BACKOFF_MS,
+    BACKOFF_MS_MAX,
+    LOCK_MS,
+    LOCKS,
+    RELEASE,
+    RENEW,
+    Queue,
+    Session,
+    topic_rows,
+)
 from harness.security.deployment import Deployment
 from harness.transactions import errors
 from harness.transactions.client import Client, error_of, eventually
@@ -78,7 +90,10 @@ def test_healthy_jobs_pass_a_hundred_thousand_retries_cheaply_and_after_a_restar
     for _ in range(2 * RETRY_COUNT // BURST_COUNT):
         first = queue.add(*["down", "fine"] * (BURST_COUNT // 2))
         session.take(BURST_COUNT)
-        assert session.acknowledge((first, first + BURST_COUNT - 1, *[RELEASE, ACCEPT] * (BURST_COUNT // 2))) == errors.NONE
+        assert (
+            session.acknowledge((first, first + BURST_COUNT - 1, *[RELEASE, ACCEPT] * (BURST_COUNT // 2)))
+            == errors.NONE
+        )
 
     queue.add(*["fine"] * 50)
     assert 0 < bytes_per_acknowledgement(session.take(50)) < STORE_BYTES_MAX
@@ -101,6 +116,7 @@ def test_healthy_jobs_pass_a_hundred_thousand_retries_cheaply_and_after_a_restar
 def test_sessions_beyond_their_memory_are_refused_until_one_ends(queue):
     def try_open():
         return Session(queue).fetch(Topics=topic_rows(queue.topic_id, dict.fromkeys(range(1, 100), [])))["ErrorCode"]
+
     resident = queue.session()
     resident.poll()
     assert {try_open() for _ in range(20)} == {errors.NONE, errors.SHARE_SESSION_LIMIT_REACHED}
@@ -122,7 +138,9 @@ def test_a_worker_gets_jobs_from_another_partition_while_new_sessions_are_refuse
 
 
 def test_the_sessions_of_two_users_leave_room_for_a_third_and_the_status_warns(testbed):
-    broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1, settings=SMALL)
+    broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(
+        shards=1, settings=SMALL
+    )
     client = Client(broker.bootstrap)
     client.connect = lambda _: log_in(broker)
     queue, admin = Queue(client, client.create()).start(), client.at(client.any_node())
@@ -136,11 +154,15 @@ def test_the_sessions_of_two_users_leave_room_for_a_third_and_the_status_warns(t
 
     queue.add("a")
     assert queue.session().take() == [(0, 1, "a")]
-    assert eventually(True, lambda: "member_memory, and User:first" in broker.run("cluster", "status", "--admin", broker.admin))
+    assert eventually(
+        True, lambda: "member_memory, and User:first" in broker.run("cluster", "status", "--admin", broker.admin)
+    )
 
 
 def test_a_user_who_fetched_first_and_has_no_memory_left_does_not_hold_up_other_users(testbed):
-    broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1, settings=SMALL)
+    broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(
+        shards=1, settings=SMALL
+    )
     client = Client(broker.bootstrap)
     client.connect = lambda _: log_in(broker)
     queue, admin = Queue(client, client.create()).start(), client.at(client.any_node())
@@ -179,7 +201,10 @@ def test_a_connection_is_idle_only_after_its_locks(broker, new_queue):
 def test_fetch_sessions_leave_memory_for_a_worker(testbed, broker, queue):
     def opens(count):
         topics = [{"Topic": queue.topic, "Partitions": [{"Partition": index} for index in range(count)]}]
-        return testbed.enter_context(wire.Client(broker.bootstrap)).request("Fetch", 7, ReplicaId=-1, SessionEpoch=0, Topics=topics)["SessionId"]
+        return testbed.enter_context(wire.Client(broker.bootstrap)).request(
+            "Fetch", 7, ReplicaId=-1, SessionEpoch=0, Topics=topics
+        )["SessionId"]
+
     for count in (512, 32, 1):
         assert not all(opens(count) for _ in range(100))
 
@@ -192,6 +217,7 @@ def test_a_queue_goes_on_when_other_queues_fill_the_memory_of_groups(broker, cli
     def is_reset_refused(count):
         topics = [{"TopicName": wide, "Partitions": [{"PartitionIndex": index} for index in range(count)]}]
         return error_of(Queue(client, wide).ask("AlterShareGroupOffsets", 0, Topics=topics)) == errors.POLICY_VIOLATION
+
     wide = client.create(100)
     for count in (100, 10, 1):
         assert any(is_reset_refused(count) for _ in range(200))
@@ -212,6 +238,7 @@ def test_a_queue_whose_state_does_not_fit_has_fewer_jobs_in_progress_until_there
         error = session.acknowledge(*((offset, offset, ACCEPT) for offset in range(1, 4000, 2)))
         session.disconnect()
         return error == errors.NONE
+
     topic = client.create()
     client.append(topic, *["job"] * 4000)
     sessions = [new_queue({LOCKS: 4000}, topic).session() for _ in range(95)]
@@ -235,7 +262,9 @@ def test_a_queue_whose_state_does_not_fit_has_fewer_jobs_in_progress_until_there
 @pytest.mark.slow
 def test_a_full_disk_confirms_no_acknowledgement_delivers_to_no_new_queue_and_loses_no_job(testbed):
     mount = testbed.volume(96 << 20).mount
-    broker = brokers.Ouzel(testbed.binary, testbed.mkdir("broker"), settings={"journal.bytes.max": "8MiB", "memory.bytes.max": "64MiB"})
+    broker = brokers.Ouzel(
+        testbed.binary, testbed.mkdir("broker"), settings={"journal.bytes.max": "8MiB", "memory.bytes.max": "64MiB"}
+    )
     broker.data, filler = os.path.join(mount, "data"), os.path.join(mount, "filler")
     client = Client(testbed.start(broker).bootstrap)
     queue, ballast = Queue(client, client.create()).start(), client.create()

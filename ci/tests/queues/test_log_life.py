@@ -1,4 +1,5 @@
 """Queues of topics with transactions, compaction and retention, and of a topic that is made anew."""
+
 import pytest
 
 from harness.queues import ACCEPT, ISOLATION, ORDER, RELEASE, values
@@ -16,9 +17,11 @@ both_orders = pytest.mark.parametrize("order", [{}, {ORDER: "key"}], ids=["unord
 
 def finish_all(queue):
     """Accepts jobs until the queue has no lag. Returns their values."""
+
     def lag():
         jobs.extend(session.settle(session.poll()))
         return queue.progress()[1]
+
     session, jobs = queue.session(), []
     assert eventually(0, lag) == 0
     return values(sorted(jobs))

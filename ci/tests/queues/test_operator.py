@@ -1,4 +1,5 @@
 """A queue as an operator sees it: in the commands, the admin API, the metrics and the status of every node."""
+
 import json
 import pathlib
 import re
@@ -7,7 +8,18 @@ import subprocess
 import pytest
 
 from harness.nodes import nodes_of
-from harness.queues import ATTEMPTS, BACKOFF_MS, BACKOFF_MS_MAX, DEAD_LETTERS, DELAY_MS, ORDER, REJECT, RELEASE, TAKES_DEAD_LETTERS, Queue
+from harness.queues import (
+    ATTEMPTS,
+    BACKOFF_MS,
+    BACKOFF_MS_MAX,
+    DEAD_LETTERS,
+    DELAY_MS,
+    ORDER,
+    REJECT,
+    RELEASE,
+    TAKES_DEAD_LETTERS,
+    Queue,
+)
 from harness.transactions import records
 from harness.transactions.client import WITHIN_S, eventually, fresh
 
@@ -29,9 +41,14 @@ def test_all_views_have_the_same_jobs(broker, new_queue):
 
     for node in nodes_of(broker):
         assert re.search(rf"{queue.group} +0 +5 +3 +1 +0 +2 +0 +\d", node.run("queue", "list"))
-        for described in api(node, f"groups/{queue.group}"), json.loads(node.run("group", "describe", queue.group, "--json")):
+        for described in (
+            api(node, f"groups/{queue.group}"),
+            json.loads(node.run("group", "describe", queue.group, "--json")),
+        ):
             assert described["kind"] == "Share"
-            assert [(row["committed_offset"], row["end_offset"], row["lag"]) for row in described["offsets"]] == [(0, 12, 8)]
+            assert [(row["committed_offset"], row["end_offset"], row["lag"]) for row in described["offsets"]] == [
+                (0, 12, 8)
+            ]
     assert f'ouzel_consumergroup_lag_sum{{consumergroup="{queue.group}"}} 8\n' in metrics(broker)
 
 
@@ -65,7 +82,14 @@ def test_a_setting_is_changed_refused_and_restored(broker):
     group = fresh("queue")
     for text, value, is_default in ("7", "7", False), ("", "5", True):
         changed = json.loads(broker.run("group", "alter", group, "-c", f"{ATTEMPTS}={text}", "--json"))["settings"]
-        assert changed == {ATTEMPTS: {"value": value, "default": is_default, "source": "default" if is_default else "group", "warning": None}}
+        assert changed == {
+            ATTEMPTS: {
+                "value": value,
+                "default": is_default,
+                "source": "default" if is_default else "group",
+                "warning": None,
+            }
+        }
     with pytest.raises(RuntimeError, match=f"ended with 1: .*{ATTEMPTS}"):
         broker.run("group", "alter", group, "-c", f"{ATTEMPTS}=0")
 
@@ -75,7 +99,10 @@ def test_a_setting_is_changed_refused_and_restored(broker):
 def test_offsets_are_deleted_by_topic_and_only_in_a_consumer_group_by_partition(broker, flag):
     def remaining_after(deleted):
         broker.run("group", "delete-offsets", group, "--topic", deleted)
-        return [(row["topic"], row["partition"]) for row in json.loads(broker.run("group", "describe", group, "--json"))["offsets"]]
+        return [
+            (row["topic"], row["partition"])
+            for row in json.loads(broker.run("group", "describe", group, "--json"))["offsets"]
+        ]
 
     group, kept, dropped = map(fresh, ("group", "kept", "dropped"))
     broker.run("topic", "create", kept, dropped, "--partitions", 2)
@@ -91,7 +118,10 @@ def test_offsets_are_deleted_by_topic_and_only_in_a_consumer_group_by_partition(
 
 
 @shares_the_broker
-@pytest.mark.parametrize(("setting", "kind"), [(f"{ATTEMPTS}=7", "Share"), (f"{ORDER}=key", "Share"), ("consumer.session.timeout.ms=60000", "Classic")])
+@pytest.mark.parametrize(
+    ("setting", "kind"),
+    [(f"{ATTEMPTS}=7", "Share"), (f"{ORDER}=key", "Share"), ("consumer.session.timeout.ms=60000", "Classic")],
+)
 def test_a_reset_creates_the_kind_of_group_that_its_settings_are_for(broker, client, setting, kind):
     group, topic = fresh("group"), client.create()
     client.append(topic, *"abc")
@@ -148,7 +178,13 @@ def test_the_status_and_the_log_warn_while_a_topic_refuses_dead_letters(broker, 
 @own_broker(shards=1, settings={"memory.bytes.max": "16MiB"})
 def test_the_status_warns_of_added_partitions_without_room_and_workers_still_join(broker, client, queue):
     assert any(Queue(client, queue.topic).try_reset(0) for _ in range(2000))
-    client.must(client.any_node, "CreatePartitions", 3, Topics=[{"Name": queue.topic, "Count": 10, "Assignments": None}], TimeoutMs=30_000)
+    client.must(
+        client.any_node,
+        "CreatePartitions",
+        3,
+        Topics=[{"Name": queue.topic, "Count": 10, "Assignments": None}],
+        TimeoutMs=30_000,
+    )
 
     assert queue.join().partitions() == [0]
     assert eventually(True, lambda: f"group {queue.group} cannot track any more partitions" in ask(broker, "status"))
@@ -162,9 +198,11 @@ def test_the_status_warns_of_settings_that_do_not_suit_the_topic(broker, client,
     client.append(ahead, "present")
     sound = [new_queue({DEAD_LETTERS: letters}, ahead), new_queue({DELAY_MS: 1000}, brief)]
 
-    for settings, topic, words in [({DEAD_LETTERS: letters}, letters, "reads its own dead letters"),
-                                   ({DELAY_MS: 60_000}, brief, "delays jobs for at least their topic's retention time"),
-                                   ({DELAY_MS: 1000}, ahead, "has a delivery delay and a job with a timestamp in the future")]:
+    for settings, topic, words in [
+        ({DEAD_LETTERS: letters}, letters, "reads its own dead letters"),
+        ({DELAY_MS: 60_000}, brief, "delays jobs for at least their topic's retention time"),
+        ({DELAY_MS: 1000}, ahead, "has a delivery delay and a job with a timestamp in the future"),
+    ]:
         warning = f"group {new_queue(settings, topic).group} {words}"
         assert eventually(True, lambda warning=warning: warning in ask(broker, "status")), warning
     assert not any(f"{queue.group} " in ask(broker, "status") for queue in sound)
@@ -175,7 +213,11 @@ def test_the_plan_of_a_reset_warns_of_pending_dead_letters(broker, client, queue
     def warns():
         node = nodes_of(broker)[0]
         words = [node.binary, "group", "reset-offsets", queue.group, "--to-latest", "--bootstrap", node.native]
-        return "discards any dead letters" in subprocess.run(words, capture_output=True, text=True, check=True, timeout=WITHIN_S).stderr
+        return (
+            "discards any dead letters"
+            in subprocess.run(words, capture_output=True, text=True, check=True, timeout=WITHIN_S).stderr
+        )
+
     assert not warns()
     queue.configure({DEAD_LETTERS: client.create(name=fresh("dlq.jobs"), config={TAKES_DEAD_LETTERS: "true"})})
     assert warns()
@@ -183,6 +225,7 @@ def test_the_plan_of_a_reset_warns_of_pending_dead_letters(broker, client, queue
 
 def expect_jobs(broker, queue, **figures):
     """Waits until the API of each node and the metrics have these figures, and 0 for the others."""
+
     def scraped():
         series = re.findall(rf'ouzel_queue_(\w+)_jobs\w*{{consumergroup="{queue.group}"}} (\d+)', metrics(broker))
         return {figure: int(count) for figure, count in series}
@@ -205,4 +248,6 @@ def metrics(broker):
 
 def ask(node, command):
     """Returns the output of a command of `ouzel cluster`."""
-    return subprocess.run([node.binary, "cluster", command, "--admin", node.admin], capture_output=True, text=True, timeout=WITHIN_S).stdout
+    return subprocess.run(
+        [node.binary, "cluster", command, "--admin", node.admin], capture_output=True, text=True, timeout=WITHIN_S
+    ).stdout

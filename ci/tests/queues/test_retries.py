@@ -1,11 +1,25 @@
 """The lock limit, back-off, delay, order by key, and dead letters."""
+
 import pathlib
 import time
 
 import pytest
 
 from harness import kafka, queues, schemas
-from harness.queues import ATTEMPTS, BACKOFF_MS, BACKOFF_MS_MAX, CLOSING, DEAD_LETTERS, DELAY_MS, LOCKS, ORDER, REJECT, RELEASE, jobs_of, values
+from harness.queues import (
+    ATTEMPTS,
+    BACKOFF_MS,
+    BACKOFF_MS_MAX,
+    CLOSING,
+    DEAD_LETTERS,
+    DELAY_MS,
+    LOCKS,
+    ORDER,
+    REJECT,
+    RELEASE,
+    jobs_of,
+    values,
+)
 from harness.transactions import errors
 from harness.transactions.client import eventually
 
@@ -114,8 +128,11 @@ def test_the_log_warns_of_dropped_jobs_only_without_a_topic_for_dead_letters(bro
 
     def warnings():
         return [line for line in pathlib.Path(broker.log).read_text().splitlines() if "dropped jobs" in line]
+
     assert eventually(1, lambda: len(warnings())) == 1
-    assert all(word in warnings()[0] for word in ("WARN", dropped.group, dropped.topic, "count=2", DEAD_LETTERS)), warnings()
+    assert all(word in warnings()[0] for word in ("WARN", dropped.group, dropped.topic, "count=2", DEAD_LETTERS)), (
+        warnings()
+    )
 
 
 @pytest.mark.parametrize("copies", [False, True])
@@ -129,10 +146,18 @@ def test_rejected_and_exhausted_jobs_become_dead_letters(broker, new_queue, dead
     queue.expect_finished()
 
     letters = kafka.Client(broker.bootstrap).messages(dead_letters)[0]
-    assert [(one.key(), one.value()) for one in letters] == ([(b"k", b"rejected"), (None, b"exhausted")] if copies else [(None, None)] * 2)
+    assert [(one.key(), one.value()) for one in letters] == (
+        [(b"k", b"rejected"), (None, b"exhausted")] if copies else [(None, None)] * 2
+    )
     for letter, offset, count in zip(letters, "12", "12"):
         headers = {name: value.decode() for name, value in letter.headers()}
-        expected = {"topic": queue.topic, "partition": "0", "offset": offset, "group": queue.group, "delivery.count": count}
+        expected = {
+            "topic": queue.topic,
+            "partition": "0",
+            "offset": offset,
+            "group": queue.group,
+            "delivery.count": count,
+        }
         assert headers.pop("__dlq.errors.message")
         assert headers == {f"__dlq.errors.{name}": value for name, value in expected.items()}
 
@@ -149,7 +174,9 @@ def test_a_dead_letter_leaves_out_a_record_that_is_too_large(client, new_queue, 
 
 
 def test_the_letter_of_a_compressed_job_is_compressed(broker, client, new_queue, dead_letters):
-    queue = new_queue({DEAD_LETTERS: dead_letters, queues.COPIES_RECORDS: "true"}, client.create(config={"compression.type": "zstd"}))
+    queue = new_queue(
+        {DEAD_LETTERS: dead_letters, queues.COPIES_RECORDS: "true"}, client.create(config={"compression.type": "zstd"})
+    )
     queue.add("x" * 900_000)
     session = queue.session()
     assert any(any(schemas.values(session.fetch(MaxWaitMs=3000), "AcquiredRecords")) for _ in range(10))
@@ -179,4 +206,6 @@ def test_a_dead_letter_waits_for_a_topic_that_takes_it(client, new_queue, dead_l
 
 
 def test_dead_letters_cannot_go_to_any_topic(queue):
-    assert [queue.try_configure({DEAD_LETTERS: name}) for name in (queue.topic, "__consumer_offsets")] == [errors.INVALID_CONFIG] * 2
+    assert [queue.try_configure({DEAD_LETTERS: name}) for name in (queue.topic, "__consumer_offsets")] == [
+        errors.INVALID_CONFIG
+    ] * 2

@@ -1,4 +1,5 @@
 """The queue of the Rust client on a cluster, through `ouzel consume --queue`."""
+
 import pathlib
 import subprocess
 
@@ -34,4 +35,6 @@ def test_a_worker_follows_new_leaders_and_a_new_coordinator(testbed, broker, cli
     client.addresses.remove(lost.bootstrap)
     finish("after")
 
-    assert sorted(printed.read_text().split()) == [f"{name}-{index}" for name in ("after", "before") for index in PARTITIONS]
+    assert sorted(printed.read_text().split()) == [
+        f"{name}-{index}" for name in ("after", "before") for index in PARTITIONS
+    ]

@@ -1,9 +1,20 @@
 """Which worker gets which job in a queue with several partitions, and what a failing job does to the others."""
+
 import time
 
 import pytest
 
-from harness.queues import ATTEMPTS, BACKOFF_MS, BACKOFF_MS_MAX, COPIES_RECORDS, DEAD_LETTERS, LOCK_MS, RELEASE, WHOLE_BATCHES, values
+from harness.queues import (
+    ATTEMPTS,
+    BACKOFF_MS,
+    BACKOFF_MS_MAX,
+    COPIES_RECORDS,
+    DEAD_LETTERS,
+    LOCK_MS,
+    RELEASE,
+    WHOLE_BATCHES,
+    values,
+)
 from harness.results import until
 from harness.transactions import errors, records
 
@@ -41,7 +52,9 @@ def gather(worker, count):
 
 @pytest.mark.parametrize("failure", ["crashes", "closes", pytest.param("hangs", marks=pytest.mark.slow)])
 @on_one_node_and_on_three
-def test_a_poisonous_job_gets_exactly_its_attempts_and_kills_no_job_that_waits_behind_it(client, queue, dead_letters, failure):
+def test_a_poisonous_job_gets_exactly_its_attempts_and_kills_no_job_that_waits_behind_it(
+    client, queue, dead_letters, failure
+):
     if failure == "hangs":
         queue.configure({LOCK_MS: 3000})
     queue.add("poison")
@@ -198,7 +211,7 @@ def test_each_partition_takes_its_turn_as_the_first_row(queue):
             worker.post(session, MaxWaitMs=30_000)
             firsts[session].append(worker.receive(session)[0].partition)
     for session, partitions in worker.sessions.items():
-        assert sorted(firsts[session][:len(partitions)]) == partitions
+        assert sorted(firsts[session][: len(partitions)]) == partitions
 
 
 @pytest.mark.slow

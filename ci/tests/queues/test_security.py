@@ -1,4 +1,5 @@
 """ACLs and quotas of running sessions. ci/tests/security compares the permissions of single requests with Kafka's."""
+
 import json
 import time
 
@@ -17,7 +18,9 @@ pytestmark = pytest.mark.xdist_group("queues-security")
 
 @pytest.fixture(scope="module")
 def broker(module_testbed):
-    deployment = module_testbed.enter_context(Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    deployment = module_testbed.enter_context(
+        Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed)
+    )
     return deployment.node(shards=2)
 
 
@@ -41,7 +44,9 @@ def user(admin, queue):
     return name
 
 
-@pytest.mark.parametrize(("kept", "denial"), [("Group", errors.TOPIC_AUTHORIZATION_FAILED), ("Topic", errors.GROUP_AUTHORIZATION_FAILED)])
+@pytest.mark.parametrize(
+    ("kept", "denial"), [("Group", errors.TOPIC_AUTHORIZATION_FAILED), ("Topic", errors.GROUP_AUTHORIZATION_FAILED)]
+)
 def test_a_revoked_permission_stops_a_running_session(broker, admin, queue, user, kept, denial):
     queue.add("before")
     session, waiting = (queue.session(connection=log_in(broker, user)) for _ in range(2))
@@ -76,10 +81,15 @@ def test_the_id_of_another_member_does_not_give_its_locks(broker, queue, user):
 def test_naming_a_topic_for_dead_letters_needs_write_on_it(broker, client, admin, queue, user, api, version):
     topic = client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
     with log_in(broker, user) as connection:
-        name_topic = lambda: error_of(connection.request(api, version, **queues.settings_fields(queue.group, {DEAD_LETTERS: topic})))
+        name_topic = lambda: error_of(
+            connection.request(api, version, **queues.settings_fields(queue.group, {DEAD_LETTERS: topic}))
+        )
         assert name_topic() == errors.GROUP_AUTHORIZATION_FAILED
 
-        for permission, expected in [(("AlterConfigs", "Group", queue.group), errors.TOPIC_AUTHORIZATION_FAILED), (("Write", "Topic", topic), errors.NONE)]:
+        for permission, expected in [
+            (("AlterConfigs", "Group", queue.group), errors.TOPIC_AUTHORIZATION_FAILED),
+            (("Write", "Topic", topic), errors.NONE),
+        ]:
             admin.grant(acl(user, *permission))
             assert eventually(expected, name_topic) == expected
 
@@ -87,10 +97,15 @@ def test_naming_a_topic_for_dead_letters_needs_write_on_it(broker, client, admin
 def test_the_http_api_needs_write_on_the_topic_for_dead_letters_too(broker, admin, queue, user):
     def name_topic():
         headers = {**CHANGE_HEADERS, **basic(user, password_of(user))}
-        status, body = broker.http("PATCH", f"/api/v1/groups/{queue.group}", headers, json.dumps({"configs": {DEAD_LETTERS: "dlq.absent"}}))[:2]
+        status, body = broker.http(
+            "PATCH", f"/api/v1/groups/{queue.group}", headers, json.dumps({"configs": {DEAD_LETTERS: "dlq.absent"}})
+        )[:2]
         return status, list(json.loads(body).get("warnings") or [])
 
-    for permission, expected in [(("AlterConfigs", "Group", queue.group), (403, [])), (("Write", "Topic", "dlq.absent"), (200, [DEAD_LETTERS]))]:
+    for permission, expected in [
+        (("AlterConfigs", "Group", queue.group), (403, [])),
+        (("Write", "Topic", "dlq.absent"), (200, [DEAD_LETTERS])),
+    ]:
         admin.grant(acl(user, *permission))
         assert name_topic() == expected
 
@@ -99,13 +114,20 @@ def test_every_way_to_reset_a_group_needs_write_on_its_dead_letter_topic(broker,
     def attempts():
         rows = [{"TopicName": queue.topic, "Partitions": [{"PartitionIndex": 0, "StartOffset": 0}]}]
         with log_in(broker, user) as connection:
-            codes = [error_of(connection.request(api, 0, GroupId=queue.group, Topics=rows)) for api in ("AlterShareGroupOffsets", "DeleteShareGroupOffsets")]
+            codes = [
+                error_of(connection.request(api, 0, GroupId=queue.group, Topics=rows))
+                for api in ("AlterShareGroupOffsets", "DeleteShareGroupOffsets")
+            ]
             codes.append(error_of(connection.request("DeleteGroups", 2, GroupsNames=[queue.group])))
 
         headers = {**CHANGE_HEADERS, **basic(user, password_of(user))}
         reset = json.dumps({"topic": queue.topic, "to": "earliest", "dry_run": False})
         path = f"/api/v1/groups/{queue.group}"
-        return [*codes, broker.http("POST", f"{path}/reset", headers, reset)[0], broker.http("DELETE", path, headers, "{}")[0]]
+        return [
+            *codes,
+            broker.http("POST", f"{path}/reset", headers, reset)[0],
+            broker.http("DELETE", path, headers, "{}")[0],
+        ]
 
     queue.configure({DEAD_LETTERS: "dlq.jobs"})
     admin.grant(acl(user, "Delete", "Group", queue.group))
@@ -139,6 +161,7 @@ def test_dead_letters_count_as_bytes_that_the_worker_produces(broker, client, qu
     def reject(bytes_count):
         queue.add("x" * bytes_count)
         session.settle(session.take(), queues.REJECT)
+
     letters = client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
     queue.configure({DEAD_LETTERS: letters, queues.COPIES_RECORDS: "true"})
     broker.run("quota", "set", "--user", user, "--produce", "10KiB")

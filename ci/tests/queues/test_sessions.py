@@ -1,8 +1,21 @@
 """Share sessions, and the records that a fetch acquires."""
+
 import pytest
 
 from harness import schemas
-from harness.queues import ACCEPT, CLOSING, OPENING, RELEASE, WHOLE_BATCHES, Queue, Session, jobs_of, records_of, topic_rows, values
+from harness.queues import (
+    ACCEPT,
+    CLOSING,
+    OPENING,
+    RELEASE,
+    WHOLE_BATCHES,
+    Queue,
+    Session,
+    jobs_of,
+    records_of,
+    topic_rows,
+    values,
+)
 from harness.transactions import errors, records
 from harness.transactions.client import error_of
 
@@ -17,6 +30,7 @@ ENDLESS_MS = 600_000
 def test_a_request_needs_its_session_and_the_next_epoch(queue):
     def outcomes(**fields):
         return {error_of(session.fetch(**fields)), session.acknowledge(**fields)}
+
     session = Session(queue)
     assert outcomes(ShareSessionEpoch=1) == outcomes(ShareSessionEpoch=CLOSING) == {errors.SHARE_SESSION_NOT_FOUND}
     assert session.acknowledge() == errors.INVALID_SHARE_SESSION_EPOCH
@@ -33,10 +47,16 @@ def test_a_request_needs_its_session_and_the_next_epoch(queue):
 
 
 def test_an_unknown_partition_gets_its_own_error(queue):
-    for topic_id, index, error in [(b"unknown-topic-id", 0, errors.UNKNOWN_TOPIC_ID), (queue.topic_id, 1, errors.UNKNOWN_TOPIC_OR_PARTITION),
-                                   (queue.topic_id, -1, errors.UNKNOWN_TOPIC_OR_PARTITION)]:
+    for topic_id, index, error in [
+        (b"unknown-topic-id", 0, errors.UNKNOWN_TOPIC_ID),
+        (queue.topic_id, 1, errors.UNKNOWN_TOPIC_OR_PARTITION),
+        (queue.topic_id, -1, errors.UNKNOWN_TOPIC_OR_PARTITION),
+    ]:
         session = queue.session()
-        assert schemas.values(session.fetch(Topics=topic_rows(topic_id, {index: []})), "ErrorCode") == [errors.NONE, error]
+        assert schemas.values(session.fetch(Topics=topic_rows(topic_id, {index: []})), "ErrorCode") == [
+            errors.NONE,
+            error,
+        ]
         assert session.acknowledge(Topics=topic_rows(topic_id, {index: [(0, 0, ACCEPT)]})) == error
 
 
@@ -117,6 +137,7 @@ def test_waiting_fetches_wake_for_new_and_for_released_records(queue):
             session.post("ShareFetch", MaxWaitMs=ENDLESS_MS, MaxRecords=1)
         event()
         return sorted(job for session in sessions for job in jobs_of(session.receive("ShareFetch")))
+
     holder, *waiters = (queue.session() for _ in range(4))
     queue.add(*"abc")
     held = holder.take(3)

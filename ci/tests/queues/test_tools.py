@@ -1,4 +1,5 @@
 """Kafka's four tools for share groups."""
+
 import pytest
 
 from harness.queues import BACKOFF_MS, ORDER, START, Queue
@@ -33,7 +34,17 @@ def test_kafka_configs_changes_the_settings_of_a_group_that_does_not_exist_yet(t
 
 def test_the_console_share_consumer_prints_and_accepts_jobs(tool, queue):
     queue.add("first", "second")
-    printed = tool("consumer.ConsoleShareConsumer", "--group", queue.group, "--topic", queue.topic, "--max-messages", 2, "--timeout-ms", 60_000)
+    printed = tool(
+        "consumer.ConsoleShareConsumer",
+        "--group",
+        queue.group,
+        "--topic",
+        queue.topic,
+        "--max-messages",
+        2,
+        "--timeout-ms",
+        60_000,
+    )
     assert {"first", "second"} <= set(printed.splitlines())
     queue.expect_finished()
 
@@ -41,7 +52,17 @@ def test_the_console_share_consumer_prints_and_accepts_jobs(tool, queue):
 def test_the_performance_test_consumes_all_jobs(tool, queue):
     for _ in range(10):
         queue.add(*["job"] * 300)
-    printed = tool("ShareConsumerPerformance", "--group", queue.group, "--topic", queue.topic, "--num-records", 3000, "--timeout", 60_000)
+    printed = tool(
+        "ShareConsumerPerformance",
+        "--group",
+        queue.group,
+        "--topic",
+        queue.topic,
+        "--num-records",
+        3000,
+        "--timeout",
+        60_000,
+    )
     assert ", 3000, " in printed
 
 

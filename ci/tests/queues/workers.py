@@ -3,6 +3,7 @@
 Each thread is one worker. It holds its jobs for a moment, appends `WORKER OFFSET COUNT VALUE` to the ledger for each,
 and acknowledges them. It releases the first delivery of a value that ends with `!`, and accepts all others.
 """
+
 import collections
 import pathlib
 import signal
@@ -54,7 +55,12 @@ class Workers:
         return {member["MemberId"] for member in self.queue.describe()["Members"]}
 
     def produce(self, jobs, codec="none"):
-        settings = {"batch.num.messages": 50, "enable.idempotence": True, "compression.type": codec, "queue.buffering.max.messages": 0}
+        settings = {
+            "batch.num.messages": 50,
+            "enable.idempotence": True,
+            "compression.type": codec,
+            "queue.buffering.max.messages": 0,
+        }
         assert kafka.Client(self.bootstrap).produce(self.queue.topic, jobs, **settings) == []
 
     def occupy(self, jobs):
@@ -70,8 +76,11 @@ class Workers:
 
     def wait_for(self, expected, look):
         def checked():
-            assert not [program.log for program in self.programs if not program.runs()], "a program of workers has ended"
+            assert not [program.log for program in self.programs if not program.runs()], (
+                "a program of workers has ended"
+            )
             return look()
+
         found = until(expected, checked, WITHIN_S)
         assert found == expected, f"the workers reach {found}, not {expected}"
 

@@ -1,4 +1,5 @@
 """The stock clients that stay up during a runbook: an idempotent producer and a member of a group, of librdkafka."""
+
 import contextlib
 import dataclasses
 import os
@@ -45,7 +46,12 @@ class Application:
         self.cluster.wait_until_healthy()
 
     def start(self):
-        settings = {"bootstrap.servers": self.cluster.bootstrap, "client.id": USER, "log_level": 0, "reconnect.backoff.max.ms": 500}
+        settings = {
+            "bootstrap.servers": self.cluster.bootstrap,
+            "client.id": USER,
+            "log_level": 0,
+            "reconnect.backoff.max.ms": 500,
+        }
         if login := logins.current():
             settings |= dataclasses.replace(login, user=USER, password=PASSWORD).librdkafka()
         self.producer = confluent_kafka.Producer({**settings, "enable.idempotence": True})
@@ -75,7 +81,9 @@ class Application:
         """
         assert until(True, self.loss.has_outcome), "the producer neither goes on nor reports a fatal error"
         with self.sending:
-            assert until(True, lambda: self.loss.is_fatal() or len(self.producer) == 0), "the producer delivers its last records"
+            assert until(True, lambda: self.loss.is_fatal() or len(self.producer) == 0), (
+                "the producer delivers its last records"
+            )
             self.stop()
 
         self.restored = self.values()
@@ -90,12 +98,17 @@ class Application:
         counts = self.acknowledged.copy()
         # Two nodes acknowledge a record. Only a comparison makes sure that the third one has it.
         self.cluster.order("verify")
-        return [count if any(node.id in ids for node in survivors) else 0 for count, ids in zip(counts, self.cluster.replicas_of(TOPIC))]
+        return [
+            count if any(node.id in ids for node in survivors) else 0
+            for count, ids in zip(counts, self.cluster.replicas_of(TOPIC))
+        ]
 
     def expect_progress(self, count=1):
         """Waits until `count` further records of each partition are acknowledged and consumed."""
         wanted = [sent + count for sent in self.sent]
-        is_reached = until(True, lambda: all(min(done) >= goal for goal, *done in zip(wanted, self.acknowledged, self.received)))
+        is_reached = until(
+            True, lambda: all(min(done) >= goal for goal, *done in zip(wanted, self.acknowledged, self.received))
+        )
         assert not self.faults
         assert is_reached, f"of {wanted} records, {self.acknowledged} are acknowledged and {self.received} consumed"
 
@@ -178,7 +191,9 @@ class Application:
         elif self.loss:
             self.loss.received.append(message)
         elif int(message.value()) != self.value_at(index, message.offset()) or message.offset() > self.received[index]:
-            self.faults.append(f"partition {index} has {message.value()} at {message.offset()}, after {self.received[index]} records")
+            self.faults.append(
+                f"partition {index} has {message.value()} at {message.offset()}, after {self.received[index]} records"
+            )
         else:
             self.received[index] = max(self.received[index], message.offset() + 1)
 

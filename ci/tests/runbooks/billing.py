@@ -1,4 +1,5 @@
 """A transactional id of librdkafka, whose coordinator loses records while its topic stays healthy."""
+
 import confluent_kafka
 
 from harness import kafka, logins
@@ -27,8 +28,15 @@ class Billing:
         self.commit()
 
     def producer(self, name):
-        producer = confluent_kafka.Producer({"bootstrap.servers": self.cluster.bootstrap, "transactional.id": name,
-                                             "transaction.timeout.ms": 900_000, "log_level": 0, **logins.librdkafka()})
+        producer = confluent_kafka.Producer(
+            {
+                "bootstrap.servers": self.cluster.bootstrap,
+                "transactional.id": name,
+                "transaction.timeout.ms": 900_000,
+                "log_level": 0,
+                **logins.librdkafka(),
+            }
+        )
         producer.list_topics(TOPIC, WITHIN_S)
         producer.init_transactions(WITHIN_S)
         return producer

@@ -1,4 +1,5 @@
 """The cluster on which the runbooks run."""
+
 import contextlib
 import os
 
@@ -55,7 +56,11 @@ class SecureCluster(nodes.Cluster):
     def place(self, topic, ids, partitions=1, **config):
         """Creates a topic whose partitions are all on these nodes."""
         client = self.client()
-        kafka.only(client.admin.create_topics([kafka.admin.NewTopic(topic, partitions, replica_assignment=[ids] * partitions, config=config)]))
+        kafka.only(
+            client.admin.create_topics(
+                [kafka.admin.NewTopic(topic, partitions, replica_assignment=[ids] * partitions, config=config)]
+            )
+        )
         assert until({ids[0]}, lambda: set(self.node(ids[0]).leaders(topic).values())) == {ids[0]}
 
     def wait_until_healthy(self):

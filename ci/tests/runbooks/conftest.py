@@ -1,7 +1,13 @@
 """The fixtures of the runbooks."""
+
 import pytest
 
-pytest.register_assert_rewrite(*(f"tests.runbooks.{name}" for name in ("application", "billing", "cluster", "faults", "journals", "loss", "prometheus")))
+pytest.register_assert_rewrite(
+    *(
+        f"tests.runbooks.{name}"
+        for name in ("application", "billing", "cluster", "faults", "journals", "loss", "prometheus")
+    )
+)
 
 from harness import fixtures  # noqa: E402
 from tests.runbooks.cluster import SecureCluster  # noqa: E402

@@ -1,4 +1,5 @@
 """Faults of files, threads and clients."""
+
 import concurrent.futures
 import contextlib
 import ctypes
@@ -21,7 +22,12 @@ WAIT_FOR_THREADS = 0x40000000
 def write_large_records(cluster, topic):
     """Writes four batches that a clean stop puts into a segment. Returns their records."""
     values = [f"{topic} number {number}".encode().ljust(50_000) for number in range(4)]
-    assert cluster.client().produce(topic, [{"value": value} for value in values], **{"batch.num.messages": 1, "enable.idempotence": True}) == []
+    assert (
+        cluster.client().produce(
+            topic, [{"value": value} for value in values], **{"batch.num.messages": 1, "enable.idempotence": True}
+        )
+        == []
+    )
     cluster.order("verify", topic)
     return [(None, value) for value in values]
 
@@ -46,7 +52,11 @@ def replace_by_copy(node):
 
 
 def places_of(node, pattern, content):
-    found = [(path, position) for path in pathlib.Path(node.data).glob(pattern) if (position := path.read_bytes().find(content)) >= 0]
+    found = [
+        (path, position)
+        for path in pathlib.Path(node.data).glob(pattern)
+        if (position := path.read_bytes().find(content)) >= 0
+    ]
     assert found, f"node {node.id} lacks {content} in {pattern}"
     return found
 
@@ -76,6 +86,7 @@ def frozen(node, thread_name):
 @contextlib.contextmanager
 def repeating(*actions, every_s=0.2):
     """Calls each function again and again during the `with` block, in a thread of its own."""
+
     def repeat(action):
         while not ending.wait(every_s):
             action()

@@ -1,4 +1,5 @@
 """The writes of the metadata's replica set in a node's journal. storage/src/format/commit.rs has the layout."""
+
 import collections
 import pathlib
 import struct
@@ -41,7 +42,9 @@ def commits_of(node):
         for position in range(0, len(content), BLOCK_BYTES):
             magic, incarnation, sequence, count = COMMIT_HEADER.unpack_from(content, position)
             if magic == MAGIC:
-                yield Commit(incarnation, sequence, path, position, set(kinds_of(content, position + COMMIT_HEADER.size, count)))
+                yield Commit(
+                    incarnation, sequence, path, position, set(kinds_of(content, position + COMMIT_HEADER.size, count))
+                )
 
 
 def kinds_of(content, position, count):

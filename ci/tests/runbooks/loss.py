@@ -29,7 +29,9 @@ class Loss:
             offset = message.offset()
             # The old cluster may have handled an older record.
             if self.is_new(message) or value != offset:
-                assert stored[message.partition()][offset:offset + 1] == [value], f"partition {message.partition()}, offset {offset}"
+                assert stored[message.partition()][offset : offset + 1] == [value], (
+                    f"partition {message.partition()}, offset {offset}"
+                )
 
     def is_fatal(self):
         return any(error.fatal() or error.code() == error._FATAL for error in self.errors)

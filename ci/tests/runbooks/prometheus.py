@@ -1,4 +1,5 @@
 """A real Prometheus with the configuration of docs/guides/monitoring.md, and the shipped alerts on a faster clock."""
+
 import contextlib
 import json
 import os
@@ -30,12 +31,24 @@ class Prometheus(Program):
         cluster.wait_until_healthy()
 
         config = re.sub(r"targets: \[.*?\]", f"targets: {[node.admin for node in cluster.nodes]}", steps.blocks("yaml"))
-        config = config.replace("scrape_interval: 15s, evaluation_interval: 15s", f"scrape_interval: {SCRAPE_S}s, evaluation_interval: 1s")
+        config = config.replace(
+            "scrape_interval: 15s, evaluation_interval: 15s", f"scrape_interval: {SCRAPE_S}s, evaluation_interval: 1s"
+        )
         pathlib.Path(testbed.path("prometheus.yml")).write_text(config)
         pathlib.Path(testbed.path(RULES.name)).write_text(scaled(RULES.read_text()))
 
-        super().__init__([program("prometheus"), "--config.file", testbed.path("prometheus.yml"), "--web.listen-address", self.address,
-                          "--storage.tsdb.path", testbed.mkdir("prometheus")], testbed.path("prometheus.log"))
+        super().__init__(
+            [
+                program("prometheus"),
+                "--config.file",
+                testbed.path("prometheus.yml"),
+                "--web.listen-address",
+                self.address,
+                "--storage.tsdb.path",
+                testbed.mkdir("prometheus"),
+            ],
+            testbed.path("prometheus.log"),
+        )
         testbed.start(self)
         assert until(len(cluster.nodes), self.count_scraped) == len(cluster.nodes), self.get("targets")
 
@@ -62,7 +75,11 @@ class Prometheus(Program):
         for alert in alerts:
             for text in alert["annotations"].values():
                 assert not re.search(r"<no value>|<error|^ |  | $", text), "a template lacks a value"
-        return {alert["labels"]["alertname"] for alert in alerts if not node or alert["labels"].get("instance") == node.admin}
+        return {
+            alert["labels"]["alertname"]
+            for alert in alerts
+            if not node or alert["labels"].get("instance") == node.admin
+        }
 
     def rules(self):
         return [rule for group in self.get("rules")["groups"] for rule in group["rules"]]
@@ -85,5 +102,9 @@ def program(name):
 
 def scaled(rules):
     """Shortens the waits, the ranges and the ages of the rules. An age is written as `N * 60`."""
-    rules = re.sub(r"(for: |\[|:)(\d+)([mh])", lambda found: f"{found[1]}{int(found[2]) * {'m': 1, 'h': 60}[found[3]] * MINUTE_S}s", rules)
+    rules = re.sub(
+        r"(for: |\[|:)(\d+)([mh])",
+        lambda found: f"{found[1]}{int(found[2]) * {'m': 1, 'h': 60}[found[3]] * MINUTE_S}s",
+        rules,
+    )
     return re.sub(r"(> \d+) \* 60\b", rf"\1 * {MINUTE_S}", rules)

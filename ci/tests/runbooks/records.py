@@ -1,4 +1,5 @@
 """A topic with known records."""
+
 from harness import kafka
 from harness.results import some
 
@@ -20,8 +21,11 @@ class Topic:
 
     def write(self, count=25, size=0, is_idempotent=True):
         """Appends records to each partition."""
-        sent = [{"value": (b"%d" % (len(old) + number)).ljust(size), "partition": index}
-                for index, old in self.written.items() for number in range(count)]
+        sent = [
+            {"value": (b"%d" % (len(old) + number)).ljust(size), "partition": index}
+            for index, old in self.written.items()
+            for number in range(count)
+        ]
         outcomes = self.client().send(self.name, sent, **{"enable.idempotence": is_idempotent})
         if errors := [one for one in outcomes if isinstance(one, str)] or ["timeout"] * (len(sent) - len(outcomes)):
             raise RuntimeError(f"{self.name} refuses records: {some(errors)}")
@@ -30,8 +34,10 @@ class Topic:
 
     def records_on(self, survivors):
         """Returns the records that are left if only these nodes survive."""
-        return {index: self.written[index].copy() if any(node.id in ids for node in survivors) else []
-                for index, ids in enumerate(self.cluster.replicas_of(self.name))}
+        return {
+            index: self.written[index].copy() if any(node.id in ids for node in survivors) else []
+            for index, ids in enumerate(self.cluster.replicas_of(self.name))
+        }
 
     def expect_whole(self):
         """Checks the records, and again after a further write."""
@@ -39,6 +45,9 @@ class Topic:
             if when:
                 self.write()
             found = self.client().read_partitions(self.name)
-            faults = [f"partition {index} has {len(found.get(index, []))} of {len(records)}"
-                      for index, records in self.written.items() if found.get(index, []) != records]
+            faults = [
+                f"partition {index} has {len(found.get(index, []))} of {len(records)}"
+                for index, records in self.written.items()
+                if found.get(index, []) != records
+            ]
             assert not faults, f"{self.name}{when}: {some(faults)}"

@@ -1,4 +1,5 @@
 """The alerts of docs/grafana/alerts.yml that nodes and clients cause. test_disks.py and test_capacity.py fire the others."""
+
 import contextlib
 import os
 import urllib.request
@@ -38,7 +39,12 @@ def test_a_healthy_cluster_fires_no_alert(testbed, new_cluster):
     new_cluster.put_on_disk(testbed, *new_cluster.nodes)
     prometheus = Prometheus(testbed, new_cluster.open())
     scrape_count = max(rule["duration"] for rule in prometheus.rules()) // SCRAPE_S + 4
-    assert until(True, lambda: bool(prometheus.query(f"min(sum_over_time(up[1h])) >= {scrape_count}")), (scrape_count + 20) * SCRAPE_S, 1)
+    assert until(
+        True,
+        lambda: bool(prometheus.query(f"min(sum_over_time(up[1h])) >= {scrape_count}")),
+        (scrape_count + 20) * SCRAPE_S,
+        1,
+    )
 
     assert prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])') == []
     assert {rule["health"] for rule in prometheus.rules()} == {"ok"}
@@ -55,8 +61,15 @@ def test_an_outage_fires_until_the_nodes_return(testbed, cluster):
     cluster.place("orders", [3, 4, 5])
     prometheus = Prometheus(testbed, cluster)
 
-    with prometheus.fires("OuzelNodeDown", "OuzelUnhealthy", "OuzelUnderReplicated", "OuzelPartitionsLeaderless",
-                          "OuzelReplicaSetLeaderless", "OuzelReassignmentsBlocked", at=first):
+    with prometheus.fires(
+        "OuzelNodeDown",
+        "OuzelUnhealthy",
+        "OuzelUnderReplicated",
+        "OuzelPartitionsLeaderless",
+        "OuzelReplicaSetLeaderless",
+        "OuzelReassignmentsBlocked",
+        at=first,
+    ):
         with prometheus.fires("OuzelDown", at=lost[0]):
             for node in lost:
                 node.end()
@@ -93,7 +106,9 @@ def test_consumers_that_fall_behind_or_wait_fire(testbed, cluster):
     cluster.place("orders", [node.id for node in cluster.others(coordinator)[:3]])
     client.commit("billing", "orders", 0, 0, "")
     prometheus = Prometheus(testbed, cluster)
-    producer = confluent_kafka.Producer({**client.settings, "transactional.id": "billing-0", "transaction.timeout.ms": 900_000})
+    producer = confluent_kafka.Producer(
+        {**client.settings, "transactional.id": "billing-0", "transaction.timeout.ms": 900_000}
+    )
     producer.init_transactions(60)
 
     with faults.repeating(lambda: client.produce("orders", [{"value": b"tea"}] * 6000), every_s=2):
@@ -159,7 +174,9 @@ def test_faulty_clients_and_risky_settings_fire(testbed, cluster):
     prometheus = Prometheus(testbed, cluster)
 
     with contextlib.ExitStack() as fault:
-        with prometheus.fires("OuzelAuthenticationsFail", "OuzelBatchesRefused", "OuzelPartitionsWithOneReplica", at=node):
+        with prometheus.fires(
+            "OuzelAuthenticationsFail", "OuzelBatchesRefused", "OuzelPartitionsWithOneReplica", at=node
+        ):
             fault.enter_context(faults.repeating(send_without_key, *[guess] * 6))
             cluster.place("single", [2])
 

@@ -1,4 +1,5 @@
 """The runbooks and the alerts of tiered storage and of backups, with a directory as the bucket."""
+
 import json
 import re
 import shutil
@@ -18,7 +19,11 @@ pytestmark = pytest.mark.full
 BACKUPS = "guides/backups.md"
 TIERS = "guides/tiered-storage.md"
 URL = "s3://acme/ouzel"
-FAST = {"remote.storage.chunk.bytes": 16384, "remote.storage.upload.interval.ms": 500, "log.retention.check.interval.ms": 500}
+FAST = {
+    "remote.storage.chunk.bytes": 16384,
+    "remote.storage.upload.interval.ms": 500,
+    "log.retention.check.interval.ms": 500,
+}
 ORDERS = [f"{number:0500}\n" for number in range(600)]
 
 
@@ -49,7 +54,12 @@ def test_a_tiered_topic_outlasts_the_faults_of_its_bucket(testbed, cluster, buck
         steps.run(node, replaced={"3600000": 1000})
         for part in ORDERS[:300], ORDERS[300:]:
             cluster.run("produce", "orders", lines="".join(part))
-            assert until(0, lambda: json.loads(node.run("topic", "describe", "orders", "--json"))["partitions"][0]["bytes"]) == 0
+            assert (
+                until(
+                    0, lambda: json.loads(node.run("topic", "describe", "orders", "--json"))["partitions"][0]["bytes"]
+                )
+                == 0
+            )
         assert steps.quote("in bucket") in steps.run(node)
 
     with Section(TIERS, "While the bucket is down") as steps:
@@ -60,7 +70,11 @@ def test_a_tiered_topic_outlasts_the_faults_of_its_bucket(testbed, cluster, buck
         away.rename(bucket.directory)
 
     with Section(TIERS, "A missing or damaged object") as steps:
-        [first] = [path for path in bucket.objects("chunks") if re.match("0+-", path.name) and ORDERS[0].strip().encode() in path.read_bytes()]
+        [first] = [
+            path
+            for path in bucket.objects("chunks")
+            if re.match("0+-", path.name) and ORDERS[0].strip().encode() in path.read_bytes()
+        ]
         with prometheus.fires("OuzelChunksUnreadable", at=node):
             first.unlink()
             assert until(True, lambda: fails_at_the_start() and first.name in node.ask("status", within_s=30)[1])
@@ -69,7 +83,7 @@ def test_a_tiered_topic_outlasts_the_faults_of_its_bucket(testbed, cluster, buck
 
         remedy = re.search(r"`(ouzel topic delete-records .* (\d+))`", node.ask("status", within_s=30)[1])
         steps.execute(node, remedy[1])
-        assert cluster.run("consume", "orders", "-e") == "".join(ORDERS[int(remedy[2]):])
+        assert cluster.run("consume", "orders", "-e") == "".join(ORDERS[int(remedy[2]) :])
     prometheus.expect_resolved()
 
     with Section(TIERS, "Switch it off") as steps:
@@ -95,8 +109,12 @@ def test_backups_bring_a_topic_and_then_the_cluster_back(testbed, cluster, bucke
 
     with Section(BACKUPS, "Run a drill") as steps:
         steps.run(node, replaced=real)
-        drill = brokers.Ouzel(testbed.binary, testbed.mkdir("drill"), settings=bucket.settings,
-                              extra=["--set", steps.quote("remote.storage.read.only=true")])
+        drill = brokers.Ouzel(
+            testbed.binary,
+            testbed.mkdir("drill"),
+            settings=bucket.settings,
+            extra=["--set", steps.quote("remote.storage.read.only=true")],
+        )
         drill.data = testbed.path("drill")
         assert orders_of(testbed.start(drill)) == orders
         drill.kill()

@@ -1,4 +1,5 @@
 """The procedures of docs/guides/capacity.md, and their alerts."""
+
 import contextlib
 import dataclasses
 import os
@@ -54,7 +55,9 @@ def test_the_user_that_fills_a_table_is_found_and_removed(testbed, cluster):
         logins.use(bob)
         with wire.Client(node.bootstrap) as client:
             client.create_topics(["jobs"], 20, replicas=3)
-            assert any(client.commit(f"job-{number}", "jobs", 0, "x" * 4000, 20) == POLICY_VIOLATION for number in range(5000))
+            assert any(
+                client.commit(f"job-{number}", "jobs", 0, "x" * 4000, 20) == POLICY_VIOLATION for number in range(5000)
+            )
 
     # This comes second because it fills the table of producers, which fires OuzelTableNearlyFull too.
     with prometheus.fires("OuzelProducersForgotten", at=node), wire.Client(cluster.bootstrap) as client:

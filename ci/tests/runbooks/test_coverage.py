@@ -1,4 +1,5 @@
 """Fails if a runbook or an alert has no test in this suite."""
+
 import ast
 import pathlib
 import re

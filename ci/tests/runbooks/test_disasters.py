@@ -1,4 +1,5 @@
 """The procedures of docs/guides/disaster-recovery.md."""
+
 import os
 import shutil
 
@@ -154,8 +155,11 @@ def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
     asked = cluster.nodes[0]
     until(True, lambda: sum(leader < 0 for leader in asked.leaders("orders").values()) == len(stranded))
 
-    for words, refusal in [("--accept-loss", "not listed as lost: 4,5"), ("3 4 5", "node 3 is still running"),
-                           (f"4 5 --accept-loss --plan {PLAN}", "has changed since it was shown")]:
+    for words, refusal in [
+        ("--accept-loss", "not listed as lost: 4,5"),
+        ("3 4 5", "node 3 is still running"),
+        (f"4 5 --accept-loss --plan {PLAN}", "has changed since it was shown"),
+    ]:
         status, output = asked.ask("rescue", *words.split(), within_s=30)
         assert status == 1 and refusal in output, f"`rescue {words}` is refused: {refusal}"
 
@@ -163,7 +167,7 @@ def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
         shown = steps.run(asked, status=1)
         # Each lost node also has a partition of `billing`.
         assert f"all records of {len(gone) + len(LOST_IDS)} partition" in shown, "the command first tells what is lost"
-        steps.run(asked, replaced={PLAN: shown.partition("--plan ")[2][:len(PLAN)]})
+        steps.run(asked, replaced={PLAN: shown.partition("--plan ")[2][: len(PLAN)]})
         steps.run_rest(asked)
 
     single.written.update({index: [] for index in gone})
@@ -182,7 +186,9 @@ def test_a_rescue_keeps_the_records_before_damage_in_all_journals(cluster):
         faults.erase_in_journals(node, orders.written[0][sound_count][1])
         node.spawn()
     # The table of a plan has only its first rows.
-    until(True, lambda: cluster.nodes[0].ask("rescue", "--json", within_s=30)[1].count('"orders"') == len(orders.written))
+    until(
+        True, lambda: cluster.nodes[0].ask("rescue", "--json", within_s=30)[1].count('"orders"') == len(orders.written)
+    )
     with Section("guides/repair.md", "Damage that is not repaired"):
         cluster.rescue()
     cluster.order("status", "--wait", 60)
@@ -190,7 +196,7 @@ def test_a_rescue_keeps_the_records_before_damage_in_all_journals(cluster):
     # Each node has another order of commits, so some partitions keep more.
     kept = orders.client().read_partitions("orders")
     for index, records in orders.written.items():
-        del records[max(len(kept.get(index, [])), sound_count):]
+        del records[max(len(kept.get(index, [])), sound_count) :]
     orders.expect_whole()
 
 

@@ -1,4 +1,5 @@
 """The procedures for lost, full, slow and damaged disks and for their copies, and their alerts."""
+
 import os
 import shutil
 
@@ -114,7 +115,9 @@ def test_a_slow_disk_fires(testbed, new_cluster):
 
 def start_load(testbed, node):
     """Starts a producer whose batches are small enough to go through the journal."""
-    flags = f"--bootstrap {node.native} --admin {node.admin} --topic bulk --seconds 300 --batch-bytes 16KiB --in-flight 256"
+    flags = (
+        f"--bootstrap {node.native} --admin {node.admin} --topic bulk --seconds 300 --batch-bytes 16KiB --in-flight 256"
+    )
     return testbed.start(Program([node.binary, "bench", "produce", *flags.split()], testbed.path("load.log")))
 
 
@@ -214,7 +217,9 @@ def test_an_old_copy_joins_as_a_new_member_and_its_records_can_be_read(cluster):
     with Section(REPAIR, "Files that are set aside") as steps:
         cluster.expect_status("aside")
         steps.run_quoted(node, "ouzel topic create orders-kept")
-        listing, *_ = steps.run_rest(node, replaced={"./ouzel-data": node.data, "kept-4-0000000000000007": segment.parent.name})
+        listing, *_ = steps.run_rest(
+            node, replaced={"./ouzel-data": node.data, "kept-4-0000000000000007": segment.parent.name}
+        )
     assert segment.parent.name in listing
     # The end of the last batch may be in the journal.
     assert cluster.client().read("orders-kept") in (records, records[:-1])

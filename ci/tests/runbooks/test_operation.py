@@ -1,4 +1,5 @@
 """The procedures that start, watch, maintain, grow, shrink and upgrade a cluster."""
+
 import glob
 import json
 import shutil
@@ -76,7 +77,12 @@ def test_an_operator_looks_at_a_cluster_and_reports_a_bug(testbed, cluster):
         assert [output.count("debug") for output in steps.run_rest(first)] == [0, 1, 0]
 
     with Section(LOGS, "The debug bundle") as steps:
-        real = {"a.lan": second.bootstrap, "node-0.log": first.log, "node-1.log": second.log, "/etc/ouzel/ouzel.toml": "/dev/null"}
+        real = {
+            "a.lan": second.bootstrap,
+            "node-0.log": first.log,
+            "node-1.log": second.log,
+            "/etc/ouzel/ouzel.toml": "/dev/null",
+        }
         while steps.lines:
             steps.run(first, replaced=real)
             [path] = glob.glob(testbed.path("ouzel-debug-*.tar.gz"))
@@ -172,4 +178,6 @@ def test_a_cluster_is_upgraded(new_cluster, next_binary):
 
     with Section(UPGRADES, "Raise the level") as steps:
         steps.run(node)
-    assert node.api("cluster")["feature_level"] == json.loads(steps.execute(node, "ouzel version --json"))["feature_level"]
+    assert (
+        node.api("cluster")["feature_level"] == json.loads(steps.execute(node, "ouzel version --json"))["feature_level"]
+    )

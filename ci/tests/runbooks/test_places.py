@@ -1,4 +1,5 @@
 """Reads in a rack (docs/guides/follower-fetching.md), moves with obstacles, and added cores (docs/guides/scaling.md)."""
+
 import collections
 import concurrent.futures
 import glob
@@ -25,7 +26,9 @@ SHARDS = 4
 @pytest.fixture
 def cluster(request, testbed):
     """Three nodes without a token that have not started yet. An indirect parameter gives another number."""
-    cluster = nodes.Cluster(testbed.binary, testbed.directory, getattr(request, "param", 3), shards=SHARDS, settings=SETTINGS)
+    cluster = nodes.Cluster(
+        testbed.binary, testbed.directory, getattr(request, "param", 3), shards=SHARDS, settings=SETTINGS
+    )
     testbed.callback(cluster.kill)
     return cluster
 
@@ -71,15 +74,41 @@ def read_with_librdkafka(cluster, rack, count):
 
 
 def read_with_java(cluster, rack, count):
-    tool = ["java", "-XX:TieredStopAtLevel=1", "-cp", os.path.join(install.Installed().jars(), "*"),
-            "org.apache.kafka.tools.consumer.ConsoleConsumer"]
-    return lines_of(*tool, "--bootstrap-server", cluster.bootstrap, "--topic", TOPIC, "--from-beginning",
-                    "--max-messages", count, "--command-property", f"client.rack={rack}")
+    tool = [
+        "java",
+        "-XX:TieredStopAtLevel=1",
+        "-cp",
+        os.path.join(install.Installed().jars(), "*"),
+        "org.apache.kafka.tools.consumer.ConsoleConsumer",
+    ]
+    return lines_of(
+        *tool,
+        "--bootstrap-server",
+        cluster.bootstrap,
+        "--topic",
+        TOPIC,
+        "--from-beginning",
+        "--max-messages",
+        count,
+        "--command-property",
+        f"client.rack={rack}",
+    )
 
 
 def read_natively(cluster, rack, count):
-    return lines_of(cluster.binary, "consume", TOPIC, "--bootstrap", cluster.native, "--from", "earliest",
-                    "--count", count, "--rack", rack)
+    return lines_of(
+        cluster.binary,
+        "consume",
+        TOPIC,
+        "--bootstrap",
+        cluster.native,
+        "--from",
+        "earliest",
+        "--count",
+        count,
+        "--rack",
+        rack,
+    )
 
 
 def lines_of(*words):
@@ -100,6 +129,7 @@ def test_partitions_that_leave_a_node_and_return_have_sound_files(cluster):
 
     def shards():
         return not cluster.moving() and {row["shard"] for row in cluster.nodes[0].api(f"topics/{TOPIC}")["partitions"]}
+
     for node in cluster.nodes:
         node.shards = 1
     cluster.start()
@@ -133,6 +163,7 @@ def test_a_node_copies_the_lost_segments_of_a_move_again(cluster):
 
     def copied():
         return glob.glob(os.path.join(node.data, "partitions", "*", "*.segment"))
+
     cluster.start()
     cluster.run("cluster", "config", "balance.enable=false")
     cluster.order("drain", node.id)

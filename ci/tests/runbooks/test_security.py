@@ -1,4 +1,5 @@
 """The procedures of the pages on security. ci/tests/security attacks them."""
+
 import os
 
 import pytest
@@ -36,7 +37,9 @@ def test_an_application_gets_a_password_and_a_certificate_and_is_audited(testbed
     assert shop.password in logins.text_of(testbed.path("shop.properties"))
 
     set_up_mtls(testbed, cluster)
-    assert kafka.Client(cluster.bootstrap, login=shop.librdkafka()).read_as("billing", "orders") == {0: [(None, b"tea")]}
+    assert kafka.Client(cluster.bootstrap, login=shop.librdkafka()).read_as("billing", "orders") == {
+        0: [(None, b"tea")]
+    }
 
     for node in cluster.nodes:
         with Section(AUDIT, "The audit log") as steps:
@@ -51,7 +54,9 @@ def set_up_mtls(testbed, cluster):
         steps.run_rest(first)
 
     with Section(MTLS, "Let the brokers trust the CA") as steps:
-        config = logins.write_secret(testbed.path("ouzel.toml"), steps.blocks("toml").replace("/etc/ouzel", testbed.directory))
+        config = logins.write_secret(
+            testbed.path("ouzel.toml"), steps.blocks("toml").replace("/etc/ouzel", testbed.directory)
+        )
         for node in cluster.nodes:
             node.extra += ["--config", config]
         cluster.restart_in_turn()
@@ -137,8 +142,13 @@ def test_a_lost_token_and_a_lost_password_are_replaced(testbed, new_cluster):
         logins.use(new)
         cluster.start()
 
-        password = steps.run_quoted(cluster.node(1), "ouzel user password NAME --token-file token", "2> /dev/null", replaced={"NAME": "shop"})
-    assert kafka.Client(cluster.bootstrap, login=logins.Login(new.ca, "shop", password.strip()).librdkafka()).topics() == set()
+        password = steps.run_quoted(
+            cluster.node(1), "ouzel user password NAME --token-file token", "2> /dev/null", replaced={"NAME": "shop"}
+        )
+    assert (
+        kafka.Client(cluster.bootstrap, login=logins.Login(new.ca, "shop", password.strip()).librdkafka()).topics()
+        == set()
+    )
 
 
 def use_token(testbed):
@@ -151,6 +161,8 @@ def spread_token(testbed, cluster):
     """Copies the token file to one node after the other."""
     for node in cluster.nodes:
         logged = node.runs() and len(logins.text_of(node.log))
-        node.settings["token.file"] = logins.write_secret(os.path.join(node.directory, "token"), logins.text_of(testbed.path("token")))
+        node.settings["token.file"] = logins.write_secret(
+            os.path.join(node.directory, "token"), logins.text_of(testbed.path("token"))
+        )
         if node.runs():
             expect_text("reloaded the token", lambda: logins.text_of(node.log)[logged:])

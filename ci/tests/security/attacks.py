@@ -1,6 +1,7 @@
 """The attacks of a user with the presets `producer` and `consumer`, who may also configure its groups. Each one is a
 step that a thread repeats.
 """
+
 import contextlib
 import itertools
 import multiprocessing
@@ -50,7 +51,9 @@ class Attacker:
 
     def run(self):
         for node, step in itertools.product(self.nodes, self.steps):
-            threading.Thread(target=self.repeat, args=(Target(node, self.scope, self.payloads), step), daemon=False).start()
+            threading.Thread(
+                target=self.repeat, args=(Target(node, self.scope, self.payloads), step), daemon=False
+            ).start()
 
     def repeat(self, target, step):
         while True:
@@ -70,7 +73,9 @@ class Payloads:
 
     def __init__(self, scope):
         self.large_batch = wire.batch(bytes(900_000))
-        self.recompressions = [costly.recompression(scope, codec, scope.unpacked_bytes_max).frame for codec in ("gzip", "zstd")]
+        self.recompressions = [
+            costly.recompression(scope, codec, scope.unpacked_bytes_max).frame for codec in ("gzip", "zstd")
+        ]
         self.unfinished = costly.written("Produce", "", **produce_fields(PREFIX + "plain", bytes(16 << 20))).frame[:-1]
 
 
@@ -111,7 +116,9 @@ class Target:
     def send(self, count, api, version, fields):
         """Sends `count` requests at once, and keeps the connection. `fields` returns those of the next request."""
         connection, self.connection = self.connection or self.log_in(), None
-        connection.socket.sendall(b"".join(connection.frame(schemas.request(api, version, fields())) for _ in range(count)))
+        connection.socket.sendall(
+            b"".join(connection.frame(schemas.request(api, version, fields())) for _ in range(count))
+        )
         for _ in range(count):
             connection.next_message()
         self.connection = connection
@@ -131,24 +138,42 @@ def recompress(target):
 def fill_groups(target):
     # Small entries fill the room that the large ones leave.
     for count, size in ((50, 4096), (1, 0)):
-        topics = [{"Name": PREFIX + "wide", "Partitions": [{"PartitionIndex": index, "CommittedMetadata": "x" * size} for index in range(count)]}]
+        topics = [
+            {
+                "Name": PREFIX + "wide",
+                "Partitions": [{"PartitionIndex": index, "CommittedMetadata": "x" * size} for index in range(count)],
+            }
+        ]
         target.send(20, "OffsetCommit", 7, lambda topics=topics: {"GroupId": target.new_name(), "Topics": topics})
 
 
 def fill_members(target):
     for size in (200_000, 1):
-        member = {"GroupInstanceId": "member", "SessionTimeoutMs": 600_000, "RebalanceTimeoutMs": 600_000, "ProtocolType": "other",
-                  "Protocols": [{"Name": "any", "Metadata": bytes(size)}]}
+        member = {
+            "GroupInstanceId": "member",
+            "SessionTimeoutMs": 600_000,
+            "RebalanceTimeoutMs": 600_000,
+            "ProtocolType": "other",
+            "Protocols": [{"Name": "any", "Metadata": bytes(size)}],
+        }
         target.send(20, "JoinGroup", 5, lambda member=member: {"GroupId": target.new_name(), **member})
 
 
 def fill_queues(target):
-    target.send(5, "ShareGroupHeartbeat", 1, lambda: {"GroupId": target.new_name(), "MemberId": "member", "SubscribedTopicNames": [PREFIX + "wide"]})
+    target.send(
+        5,
+        "ShareGroupHeartbeat",
+        1,
+        lambda: {"GroupId": target.new_name(), "MemberId": "member", "SubscribedTopicNames": [PREFIX + "wide"]},
+    )
 
 
 def fill_group_settings(target):
     def fields():
-        return {"Resources": [queues.settings_fields(target.new_name(), queues.SETTINGS)["Resources"][0] for _ in range(50)]}
+        return {
+            "Resources": [queues.settings_fields(target.new_name(), queues.SETTINGS)["Resources"][0] for _ in range(50)]
+        }
+
     target.send(1, "IncrementalAlterConfigs", 1, fields)
 
 
@@ -159,12 +184,18 @@ def hoard_jobs(target):
     def begin(connection):
         fields = queues.share_fields(next(groups), "member", queues.OPENING, target.scope.topic_ids["wide"], partitions)
         connection.post("ShareFetch", 2, **fields | {"MaxWaitMs": 600_000, "MaxRecords": 2**31 - 1})
+
     target.hold(len(HOARDING_GROUPS), begin)
 
 
 def fill_transactional_ids(target):
     for length in (costly.STRING_BYTES_MAX, 0):
-        target.send(40, "InitProducerId", 4, lambda length=length: {"TransactionalId": target.new_name().ljust(length), "TransactionTimeoutMs": 60_000})
+        target.send(
+            40,
+            "InitProducerId",
+            4,
+            lambda length=length: {"TransactionalId": target.new_name().ljust(length), "TransactionTimeoutMs": 60_000},
+        )
 
 
 def fill_producers(target):
@@ -172,12 +203,20 @@ def fill_producers(target):
         batch = wire.batch(b"x", producer=(next(target.numbers), 0, 0))
         partitions = [{"Index": index, "Records": batch} for index in range(target.scope.partition_count)]
         return {"Acks": -1, "TimeoutMs": 30_000, "TopicData": [{"Name": PREFIX + "wide", "PartitionData": partitions}]}
+
     target.send(10, "Produce", 9, fields)
 
 
 def fill_topics(target):
     for count in (1000, 1):
-        target.send(1, "CreateTopics", 7, lambda count=count: {"Topics": [{"Name": target.new_name(), "NumPartitions": count, "ReplicationFactor": -1}]})
+        target.send(
+            1,
+            "CreateTopics",
+            7,
+            lambda count=count: {
+                "Topics": [{"Name": target.new_name(), "NumPartitions": count, "ReplicationFactor": -1}]
+            },
+        )
 
 
 def fill_connections(target):
@@ -190,6 +229,7 @@ def exceed_quota(target):
     def begin(connection):
         connection.client_id = THROTTLED
         connection.post("Produce", 9, **produce_fields(PREFIX + "plain", target.payloads.large_batch))
+
     target.hold(40, begin)
 
 
@@ -218,6 +258,22 @@ def guess_password(target):
         connections.refusal(lambda: stranger.plain(VICTIM, target.new_name()))
 
 
-ALL = [send_costly_request, recompress, fill_groups, fill_members, fill_transactional_ids, fill_producers, fill_topics, fill_connections,
-       exceed_quota, leave_request_unfinished, read_no_response, fill_audit_log, flood_before_login, guess_password, fill_queues,
-       fill_group_settings, hoard_jobs]
+ALL = [
+    send_costly_request,
+    recompress,
+    fill_groups,
+    fill_members,
+    fill_transactional_ids,
+    fill_producers,
+    fill_topics,
+    fill_connections,
+    exceed_quota,
+    leave_request_unfinished,
+    read_no_response,
+    fill_audit_log,
+    flood_before_login,
+    guess_password,
+    fill_queues,
+    fill_group_settings,
+    hoard_jobs,
+]

@@ -1,4 +1,5 @@
 """A capture of all TCP packets in this network namespace."""
+
 import collections
 import contextlib
 import socket
@@ -44,9 +45,9 @@ class Capture:
         packet = frame[ETHERNET_BYTES:]
         if frame[12:ETHERNET_BYTES] != IPV4 or packet[9] != TCP:
             return
-        segment = packet[4 * (packet[0] & 15):]
+        segment = packet[4 * (packet[0] & 15) :]
         source, destination, sequence = struct.unpack_from(">HHI", segment)
-        if payload := segment[4 * (segment[12] >> 4):]:
+        if payload := segment[4 * (segment[12] >> 4) :]:
             self.flows[packet[12:20], source, destination][sequence] = payload
 
     def ports_with(self, wanted=b""):

@@ -1,4 +1,5 @@
 """The fixtures of the security tests."""
+
 import pytest
 
 from harness.security.deployment import Deployment
@@ -11,4 +12,6 @@ def deployment(testbed):
 
 @pytest.fixture(scope="module")
 def module_deployment(module_testbed):
-    return module_testbed.enter_context(Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    return module_testbed.enter_context(
+        Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed)
+    )

@@ -1,4 +1,5 @@
 """Batches below 1 MiB that are costly to unpack or to compress. docs/internals/formats/batches.md has the layouts."""
+
 import functools
 import gzip
 import random
@@ -34,7 +35,14 @@ def compressed(records, count, codec):
 
 
 def record(value, index=0, header_count=0):
-    body = b"\0\0" + wire.varint(index) + wire.sized(None) + wire.sized(value) + wire.varint(header_count) + b"\0\0" * header_count
+    body = (
+        b"\0\0"
+        + wire.varint(index)
+        + wire.sized(None)
+        + wire.sized(value)
+        + wire.varint(header_count)
+        + b"\0\0" * header_count
+    )
     return wire.varint(len(body)) + body
 
 
@@ -65,20 +73,32 @@ def to_unpack(length):
     yield "a large record in gzip", compressed(record(repeated(b"a", length)), 1, "gzip")
     yield "one block of snappy", compressed(record(bytes(min(length, 20 * FILLER_BYTES))), 1, "snappy")
     yield "many records", many_records(100_000, "zstd")
-    yield "many headers", compressed(record(random.Random(0).randbytes(length // RATIO_MAX), header_count=length // 2), 1, "zstd")
+    yield (
+        "many headers",
+        compressed(record(random.Random(0).randbytes(length // RATIO_MAX), header_count=length // 2), 1, "zstd"),
+    )
 
     for codec in ("gzip", "zstd"):
         empty, last = map(CODECS[codec][1], (b"", record(b"x")))
         yield f"empty frames of {codec}", batch(empty * (FILLER_BYTES // len(empty)) + last, 1, codec)
     blocks = b"".join(struct.pack("<IB", 1 << 31 | 1, byte) for byte in record(bytes(FILLER_BYTES // 5)))
-    yield "linked blocks of one byte", batch(lz4.frame.LZ4FrameCompressor(block_linked=True).begin() + blocks + bytes(4), 1, "lz4")
+    yield (
+        "linked blocks of one byte",
+        batch(lz4.frame.LZ4FrameCompressor(block_linked=True).begin() + blocks + bytes(4), 1, "lz4"),
+    )
 
 
 @functools.cache
 def native(length):
     """Returns a native batch with one compressed value. A fetch of Kafka's protocol must convert it."""
     blob = zstandard.compress(letters(length))
-    columns = [(struct.pack("<I", 0), 1), (struct.pack("<I", length), 1), (struct.pack("<i", 0), 1), *[(b"", 0)] * 8, (blob, len(blob))]
+    columns = [
+        (struct.pack("<I", 0), 1),
+        (struct.pack("<I", length), 1),
+        (struct.pack("<i", 0), 1),
+        *[(b"", 0)] * 8,
+        (blob, len(blob)),
+    ]
     data = b"".join(column for column, _ in columns)
 
     root, start = struct.pack("<II", 0, length), 0

@@ -1,4 +1,5 @@
 """An attacker in the middle of a link between nodes."""
+
 import contextlib
 import socket
 import ssl

@@ -1,4 +1,5 @@
 """The lines that a broker logs because of one attempt."""
+
 from harness.results import until
 
 LOGGED_WITHIN_S = 10
@@ -6,9 +7,11 @@ LOGGED_WITHIN_S = 10
 
 def lines_with(path, words, start=0):
     """Waits until a log has these words after the position `start`. Returns the lines that have them."""
+
     def lines():
         with open(path, errors="replace") as log:
             return [line for line in log.read()[start:].splitlines() if all(word in line for word in words)]
+
     until(True, lambda: bool(lines()), LOGGED_WITHIN_S, 0.05)
     return lines()
 

@@ -1,4 +1,5 @@
 """An exactly-once pipeline of a stock client, which notes every error."""
+
 import contextlib
 import time
 
@@ -26,10 +27,14 @@ class Pipeline:
         settings = {**settings, "error_cb": self.errors.append, "retry.backoff.ms": 10}
         self.source = confluent_kafka.Producer({**settings, "enable.idempotence": True, "compression.type": "lz4"})
         self.sink = confluent_kafka.Producer({**settings, "transactional.id": name, "compression.type": "zstd"})
-        self.consumer = confluent_kafka.Consumer({**settings, "group.id": name, "enable.auto.commit": False, "auto.offset.reset": "earliest"})
+        self.consumer = confluent_kafka.Consumer(
+            {**settings, "group.id": name, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+        )
 
     def __enter__(self):
-        self.consumer.subscribe([self.input], on_lost=lambda *_: self.errors.append("the consumer has lost its partitions"))
+        self.consumer.subscribe(
+            [self.input], on_lost=lambda *_: self.errors.append("the consumer has lost its partitions")
+        )
         self.sink.init_transactions(WITHIN_S)
         self.step()
         # The first step includes the rebalance.

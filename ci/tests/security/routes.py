@@ -1,4 +1,5 @@
 """The permissions of the routes of the admin port. They are those of the same requests in Kafka's protocol."""
+
 import collections
 import json
 import os
@@ -19,17 +20,54 @@ NAMES = {"topic": TOPIC, "group": GROUP, "partition": 0, "node": 77, "id": 1, "u
 NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics": [["literal", "other"]]}}
 
 ROUTES = [
-    *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/cluster/usage", "/cluster/usage/topics",
-                                                          "/counters", "/shards", "/cluster/history", "/cluster/clients",
-                                                          "/connections", "/security", "/users", "/acls", "/log")),
-    *(Route(method, path, "Alter Cluster", body) for method, path, body in [
-        ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),
-        ("POST", "/cluster/nodes/{node}/departure", {"departure": None}), ("POST", "/verifications", {"topic": PUBLIC}),
-        ("GET", "/verifications/{id}", None), ("POST", "/security/enforce", {"force": False}), ("PATCH", "/users/{user}", {"password": "new"}),
-        ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
-        ("DELETE", "/acls", NEW_ACLS), ("POST", "/security/test-ca", {"seconds": 1})]),
-    *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/cluster/groups"), ("GET", "/session"),
-                                                   ("POST", "/session"), ("GET", "/transactions"), ("GET", "/openapi.json")]),
+    *(
+        Route("GET", path, "Describe Cluster")
+        for path in (
+            "/metrics",
+            "/cluster",
+            "/cluster/moves",
+            "/cluster/usage",
+            "/cluster/usage/topics",
+            "/counters",
+            "/shards",
+            "/cluster/history",
+            "/cluster/clients",
+            "/connections",
+            "/security",
+            "/users",
+            "/acls",
+            "/log",
+        )
+    ),
+    *(
+        Route(method, path, "Alter Cluster", body)
+        for method, path, body in [
+            ("POST", "/cluster/balance", {"dry_run": True}),
+            ("POST", "/cluster/rescue", {"accept_loss": False}),
+            ("POST", "/cluster/upgrade", {}),
+            ("POST", "/cluster/nodes/{node}/departure", {"departure": None}),
+            ("POST", "/verifications", {"topic": PUBLIC}),
+            ("GET", "/verifications/{id}", None),
+            ("POST", "/security/enforce", {"force": False}),
+            ("PATCH", "/users/{user}", {"password": "new"}),
+            ("DELETE", "/users/{user}", None),
+            ("POST", "/users", {"user": "by-http", "password": "new"}),
+            ("POST", "/acls", NEW_ACLS),
+            ("DELETE", "/acls", NEW_ACLS),
+            ("POST", "/security/test-ca", {"seconds": 1}),
+        ]
+    ),
+    *(
+        Route(method, path, "")
+        for method, path in [
+            ("GET", "/topics"),
+            ("GET", "/cluster/groups"),
+            ("GET", "/session"),
+            ("POST", "/session"),
+            ("GET", "/transactions"),
+            ("GET", "/openapi.json"),
+        ]
+    ),
     Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),
     Route("GET", "/cluster/nodes/{node}/maintenance", "Describe Cluster"),
     Route("POST", "/cluster/nodes/{node}/maintenance", "Alter Cluster", {"maintenance": False}),
@@ -50,8 +88,13 @@ ROUTES = [
     Route("GET", "/topics/{topic}/settings", "DescribeConfigs Topic"),
     Route("PATCH", "/topics/{topic}", "Alter Topic", {"partitions": 2}, {"topic": f"{TOPIC}-by-http"}),
     Route("PATCH", "/topics/{topic}", "AlterConfigs Topic", {"configs": {"retention.ms": "86400000"}}),
-    Route("PATCH", "/topics/{topic}", "Alter Topic, AlterConfigs Topic", {"partitions": 3, "configs": {"retention.ms": "86400000"}},
-          {"topic": f"{TOPIC}-by-http"}),
+    Route(
+        "PATCH",
+        "/topics/{topic}",
+        "Alter Topic, AlterConfigs Topic",
+        {"partitions": 3, "configs": {"retention.ms": "86400000"}},
+        {"topic": f"{TOPIC}-by-http"},
+    ),
     Route("DELETE", "/topics/{topic}/records", "Delete Topic", names={"topic": f"{TOPIC}-by-http"}),
     Route("DELETE", "/topics/{topic}", "Delete Topic", names={"topic": f"{TOPIC}-by-http"}),
     Route("POST", "/topics/{topic}/records", "Write Topic", {"value": "by HTTP"}),
@@ -61,7 +104,9 @@ ROUTES = [
     Route("GET", "/groups/{group}/settings", "DescribeConfigs Group"),
     Route("PATCH", "/groups/{group}", "AlterConfigs Group", {"configs": {"ouzel.share.order": None}}),
     Route("GET", "/cluster/topics", ""),
-    Route("POST", "/groups/{group}/reset", "Read Group, Read Topic", {"topic": TOPIC, "to": "earliest", "dry_run": False}),
+    Route(
+        "POST", "/groups/{group}/reset", "Read Group, Read Topic", {"topic": TOPIC, "to": "earliest", "dry_run": False}
+    ),
     Route("POST", "/groups/{group}/redrive", "DescribeConfigs Group, Describe Group", {"dry_run": True}),
     Route("DELETE", "/groups/{group}", "Delete Group", names={"group": f"{GROUP}-absent"}),
 ]
@@ -77,7 +122,11 @@ def offered():
 
 
 def faults_of(node, route):
-    expected = {None: UNAUTHORIZED, "absent": UNAUTHORIZED, **{user.name: FORBIDDEN for user in users.lacking(route.needs) if route.needs}}
+    expected = {
+        None: UNAUTHORIZED,
+        "absent": UNAUTHORIZED,
+        **{user.name: FORBIDDEN for user in users.lacking(route.needs) if route.needs},
+    }
     for user, refusal in expected.items():
         if (status := send(node, route, user)[0]) != refusal:
             yield f"status {status} for the user {user}"
@@ -94,7 +143,13 @@ def send(node, route, user):
 
 
 def status_without_tls(node, path, headers=None):
-    lines = [f"GET {path} HTTP/1.1", f"Host: {node.admin}", *(f"{name}: {value}" for name, value in (headers or {}).items()), "", ""]
+    lines = [
+        f"GET {path} HTTP/1.1",
+        f"Host: {node.admin}",
+        *(f"{name}: {value}" for name, value in (headers or {}).items()),
+        "",
+        "",
+    ]
     with Kafka(node.admin) as connection:
         connection.socket.sendall("\r\n".join(lines).encode())
         return int(connection.exactly(12)[-3:])

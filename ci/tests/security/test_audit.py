@@ -1,4 +1,5 @@
 """The audit log shows the use of a leaked secret, and guessing gets slower."""
+
 import concurrent.futures
 import http.client
 import json
@@ -132,16 +133,41 @@ def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a
     node.run("topic", "create", "orders")
     with log_in(node) as client:
         # The node stores this value without a check, and logs that it has no effect.
-        settings = [{"Name": "streams.assignor.name", "Value": forged}, {"Name": "errors.deadletterqueue.topic.name", "Value": "dlq.absent"}]
+        settings = [
+            {"Name": "streams.assignor.name", "Value": forged},
+            {"Name": "errors.deadletterqueue.topic.name", "Value": "dlq.absent"},
+        ]
         for setting in settings:
-            client.request("IncrementalAlterConfigs", 1, Resources=[{"ResourceType": 32, "ResourceName": forged, "Configs": [setting]}])
-        client.change("OffsetCommit", 7, GroupId=forged, GenerationIdOrMemberEpoch=-1, Topics=[{"Name": "orders", "Partitions": [{}]}])
+            client.request(
+                "IncrementalAlterConfigs",
+                1,
+                Resources=[{"ResourceType": 32, "ResourceName": forged, "Configs": [setting]}],
+            )
+        client.change(
+            "OffsetCommit",
+            7,
+            GroupId=forged,
+            GenerationIdOrMemberEpoch=-1,
+            Topics=[{"Name": "orders", "Partitions": [{}]}],
+        )
 
-    commands = [["group", "list"], ["group", "list", "--json"], ["group", "describe", forged], ["group", "settings", forged], ["cluster", "lag"],
-                ["cluster", "status"], ["top", "--once"], ["group", "reset-offsets", forged, "--to-earliest", "--execute"],
-                ["group", "delete-offsets", forged, "--topic", "orders"], ["group", "alter", forged, "-c", "share.delivery.count.limit=3"],
-                ["kafka-tool", "kafka-configs", "--describe", "--entity-type", "groups"], ["group", "delete", forged, "--yes"],
-                ["queue", "describe", forged], ["queue", "redrive", forged], ["queue", "delete", forged, "--yes"]]
+    commands = [
+        ["group", "list"],
+        ["group", "list", "--json"],
+        ["group", "describe", forged],
+        ["group", "settings", forged],
+        ["cluster", "lag"],
+        ["cluster", "status"],
+        ["top", "--once"],
+        ["group", "reset-offsets", forged, "--to-earliest", "--execute"],
+        ["group", "delete-offsets", forged, "--topic", "orders"],
+        ["group", "alter", forged, "-c", "share.delivery.count.limit=3"],
+        ["kafka-tool", "kafka-configs", "--describe", "--entity-type", "groups"],
+        ["group", "delete", forged, "--yes"],
+        ["queue", "describe", forged],
+        ["queue", "redrive", forged],
+        ["queue", "delete", forged, "--yes"],
+    ]
     outputs = {" ".join(words[:2]): (done := node.command_line(*words)).stdout + done.stderr for words in commands}
     for source, text in {**outputs, "log": node.logged()}.items():
         assert not re.search('(?m)^{"audit":"forged"|[\x1b\x9b\u2028]', text), (source, text)

@@ -1,4 +1,5 @@
 """Certificates that expire or sign themselves, names with a final dot, and passwords in URLs."""
+
 import contextlib
 import socket
 
@@ -59,9 +60,24 @@ def test_a_session_ends_with_its_certificate(deployment):
 
 def test_a_trusted_self_signed_certificate_logs_in_only_its_own_user(deployment):
     marked, own = CA(deployment, "marked"), CA(deployment, "own")
-    openssl("req", "-x509", *NEW_KEY, "-subj", "/CN=own", "-addext", "basicConstraints=CA:FALSE", "-set_serial", "0xABCD",
-            "-keyout", own.key, "-out", own.file)
-    node = deployment.node(settings={"tls.client.ca.file": deployment.write("all.pem", contents(marked.file) + contents(own.file))})
+    openssl(
+        "req",
+        "-x509",
+        *NEW_KEY,
+        "-subj",
+        "/CN=own",
+        "-addext",
+        "basicConstraints=CA:FALSE",
+        "-set_serial",
+        "0xABCD",
+        "-keyout",
+        own.key,
+        "-out",
+        own.file,
+    )
+    node = deployment.node(
+        settings={"tls.client.ca.file": deployment.write("all.pem", contents(marked.file) + contents(own.file))}
+    )
     assert logs_in(node, deployment.write("identity", contents(own.file) + contents(own.key)))
     assert audit.lines(node, result="done", principal="User:CN=own", operation="TLS", credential="certificate ABCD")
     assert logs_in(node, marked.issue("issued"))
@@ -95,8 +111,13 @@ def test_a_password_in_a_url_is_sent_to_its_server_and_shown_nowhere(deployment)
     assert all("http://(hidden)@127.0.0.1" in output for output in outputs)
     broker = {"ResourceType": 4, "ResourceName": str(log_in(node).request("DescribeCluster", 0)["ControllerId"])}
     outputs.append(str(log_in(node).expect("DescribeConfigs", 4, Resources=[{**broker, "ConfigurationKeys": None}])))
-    for words in (["config", f"--set=schema.registry.url={url}"], ["config", "--join", url], ["config", url],
-                  ["cluster", "status", "--admin", url], ["topic", "list", "--bootstrap", url]):
+    for words in (
+        ["config", f"--set=schema.registry.url={url}"],
+        ["config", "--join", url],
+        ["config", url],
+        ["cluster", "status", "--admin", url],
+        ["topic", "list", "--bootstrap", url],
+    ):
         done = deployment.ouzel(*words)
         assert done.returncode != 0
         outputs.append(done.stdout + done.stderr)

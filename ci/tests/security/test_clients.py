@@ -1,4 +1,5 @@
 """Each client library produces and consumes with TLS and each mechanism that it has, with the ACLs of the presets."""
+
 import dataclasses
 import json
 
@@ -37,15 +38,32 @@ def key(deployment):
 
 @pytest.fixture(scope="module")
 def node(deployment, ca, key):
-    node = deployment.node(settings={
-        "tls.client.ca.file": ca.file, "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
-        "sasl.oauthbearer.jwks.endpoint.url": f"file://{deployment.write('keys.json', json.dumps({'keys': [key.public()]}))}",
-        "sasl.oauthbearer.expected.issuer": ISSUER, "sasl.oauthbearer.expected.audience": AUDIENCE,
-        "group.initial.rebalance.delay.ms": 0, "auto.create.topics.enable": "false"})
+    node = deployment.node(
+        settings={
+            "tls.client.ca.file": ca.file,
+            "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/",
+            "sasl.oauthbearer.jwks.endpoint.url": f"file://{deployment.write('keys.json', json.dumps({'keys': [key.public()]}))}",
+            "sasl.oauthbearer.expected.issuer": ISSUER,
+            "sasl.oauthbearer.expected.audience": AUDIENCE,
+            "group.initial.rebalance.delay.ms": 0,
+            "auto.create.topics.enable": "false",
+        }
+    )
     for user in (WRITER, READER):
         deployment.create_user(node, user)
     node.run("acl", "add", "--user", WRITER, "--preset", "producer", "--topic-prefix", TOPIC_PREFIX)
-    node.run("acl", "add", "--user", READER, "--preset", "consumer", "--topic-prefix", TOPIC_PREFIX, "--group-prefix", GROUP_PREFIX)
+    node.run(
+        "acl",
+        "add",
+        "--user",
+        READER,
+        "--preset",
+        "consumer",
+        "--topic-prefix",
+        TOPIC_PREFIX,
+        "--group-prefix",
+        GROUP_PREFIX,
+    )
     return node
 
 
@@ -60,7 +78,9 @@ def client(deployment, node, name):
 
 
 @pytest.mark.parametrize("name", [*LIBRARIES, NATIVE])
-def test_a_client_authenticates_with_each_mechanism_and_reports_a_wrong_password(deployment, ca, key, node, client, name):
+def test_a_client_authenticates_with_each_mechanism_and_reports_a_wrong_password(
+    deployment, ca, key, node, client, name
+):
     for mechanism in MECHANISMS:
         if (name, mechanism) not in LACKING:
             writer, reader = (login_of(deployment, ca, key, user, mechanism) for user in (WRITER, READER))
@@ -74,7 +94,12 @@ def login_of(deployment, ca, key, user, mechanism):
         both = ca.issue(user)
         return logins.Login(deployment.ca_file, user, mechanism="", certificate=both, key=both)
     if mechanism == logins.BEARER:
-        return logins.Login(deployment.ca_file, user, mechanism=mechanism, bearer=deployment.write(f"{user}.jwt", key.token(user, lifetime_s=3600)))
+        return logins.Login(
+            deployment.ca_file,
+            user,
+            mechanism=mechanism,
+            bearer=deployment.write(f"{user}.jwt", key.token(user, lifetime_s=3600)),
+        )
     return logins.Login(deployment.ca_file, user, password_of(user), mechanism)
 
 
@@ -90,7 +115,9 @@ def check_round_trip(node, name, client, mechanism, writer, reader):
 def check_wrong_password(node, name, client, login):
     logged, topic = len(node.logged()), f"{TOPIC_PREFIX}{name}-{login.mechanism}"
     response = client.send_as(dataclasses.replace(login, password="a-wrong-password"), topic, "never stored")
-    assert "error" in response and client.explains(response["error"]["text"]), f"{name} fails with a wrong password, and says so"
+    assert "error" in response and client.explains(response["error"]["text"]), (
+        f"{name} fails with a wrong password, and says so"
+    )
     assert log.lines_with(node.log, ['"event":"login"', '"result":"failed"'], logged), "the audit log has that login"
 
 
@@ -128,7 +155,9 @@ class CommandLine:
         return self.call(login, "produce", topic, lines=f"{value}\n")
 
     def read_as(self, login, topic, group):
-        return self.call(login, "consume", topic, "--group", group, "--from", "earliest", "--count", 1, "--timeout-ms", 30_000)
+        return self.call(
+            login, "consume", topic, "--group", group, "--from", "earliest", "--count", 1, "--timeout-ms", 30_000
+        )
 
     def call(self, login, *words, **rest):
         if login.certificate:
@@ -136,7 +165,14 @@ class CommandLine:
         elif login.bearer:
             flags = ["--bearer-file", login.bearer]
         else:
-            flags = ["--user", login.user, "--password-file", self.deployment.write("password", login.password), "--mechanism", login.mechanism]
+            flags = [
+                "--user",
+                login.user,
+                "--password-file",
+                self.deployment.write("password", login.password),
+                "--mechanism",
+                login.mechanism,
+            ]
         done = self.node.command_line(*words, "--ca-file", login.ca, *flags, login={}, **rest)
         return {"error": {"text": done.stderr.strip()}} if done.returncode else {"ok": done.stdout.strip()}
 

@@ -1,4 +1,5 @@
 """One user's groups and transactional ids leave room for those of others, and an operator can delete them."""
+
 import contextlib
 import json
 
@@ -20,7 +21,9 @@ def create_users(deployment, node, *users):
     for user in users:
         deployment.create_user(node, user)
         node.run("acl", "add", "--user", user, "--preset", "consumer", "--topic", TOPIC, "--group-prefix", user)
-        node.run("acl", "add", "--user", user, "--preset", "producer", "--topic", TOPIC, "--transactional-id-prefix", user)
+        node.run(
+            "acl", "add", "--user", user, "--preset", "producer", "--topic", TOPIC, "--transactional-id-prefix", user
+        )
 
 
 @contextlib.contextmanager
@@ -87,7 +90,10 @@ def test_a_reset_over_http_is_charged_to_its_user_who_may_not_purge(deployment):
     reset = json.dumps({"topic": TOPIC, "to": "earliest", "dry_run": False})
     assert node.http("POST", "/api/v1/groups/tenant-1/reset", headers, reset)[0] == 200
 
-    assert "is not authorized for" in node.command_line("user", "purge", "tenant", "--execute", login=deployment.login("tenant")).stderr
+    assert (
+        "is not authorized for"
+        in node.command_line("user", "purge", "tenant", "--execute", login=deployment.login("tenant")).stderr
+    )
     assert "tenant-1" in node.run("user", "purge", "tenant", "--execute")
     assert purge(node, "tenant") == [0, 0]
     assert "delete the idle groups and transactional ids of User:tenant" in node.logged()

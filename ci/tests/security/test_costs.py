@@ -2,6 +2,7 @@
 
 The modes take turns, and each figure is the median of the rounds. Run it with `--long -s`.
 """
+
 import collections
 import contextlib
 import dataclasses
@@ -33,21 +34,34 @@ CALM = "none"
 
 def test_the_cpu_time_of_acls_scram_and_tls(deployment):
     # Only a permissive node accepts a login without TLS.
-    plain, node = deployment.started(brokers.Ouzel(deployment.binary, deployment.path("open")), True), deployment.node("permissive", settings={"security.mode": "permissive"})
+    plain, node = (
+        deployment.started(brokers.Ouzel(deployment.binary, deployment.path("open")), True),
+        deployment.node("permissive", settings={"security.mode": "permissive"}),
+    )
     add_user(deployment, node)
     login = deployment.librdkafka(node, USER)
-    modes = {OPEN: (plain, {}), PLAIN: (node, {}), SCRAM: (node, {**login, "security.protocol": "SASL_PLAINTEXT"}), TLS: (node, login)}
+    modes = {
+        OPEN: (plain, {}),
+        PLAIN: (node, {}),
+        SCRAM: (node, {**login, "security.protocol": "SASL_PLAINTEXT"}),
+        TLS: (node, login),
+    }
     found = collections.defaultdict(list)
     # The first round warms the brokers up. Each round begins with another mode.
     for number in range(CPU_ROUNDS + 1):
         for name in itertools.islice(itertools.cycle(modes), number, number + len(modes)):
             found[name].append(cpu_per_gb(*modes[name], f"{TOPIC_PREFIX}{number}-{len(name)}"))
     medians = {name: [statistics.median(costs) for costs in zip(*found[name][1:])] for name in modes}
-    rows = [[name, *(f"{cost:.3f} s, {cost / base:.2f} x" for cost, base in zip(costs, medians[OPEN]))] for name, costs in medians.items()]
+    rows = [
+        [name, *(f"{cost:.3f} s, {cost / base:.2f} x" for cost, base in zip(costs, medians[OPEN]))]
+        for name, costs in medians.items()
+    ]
     print(table([["CPU of the broker per GB", "produce", "consume"], *rows]))
     cipher_s = openssl_s_per_gb()
     added = [f"{(tls - scram) / cipher_s:.1f} x" for tls, scram in zip(medians[TLS], medians[SCRAM])]
-    print(f"`openssl speed -evp aes-128-gcm` takes {cipher_s:.3f} s per GB; TLS adds {added[0]} that to produce, and {added[1]} to consume")
+    print(
+        f"`openssl speed -evp aes-128-gcm` takes {cipher_s:.3f} s per GB; TLS adds {added[0]} that to produce, and {added[1]} to consume"
+    )
     assert [len(found[name]) for name in modes] == [CPU_ROUNDS + 1] * len(modes), "each mode has moved all its records"
 
 
@@ -63,7 +77,9 @@ def cpu_per_gb(broker, login, topic):
     client, value = kafka.Client(broker.bootstrap, login=login), bytes(RECORD_BYTES)
     client.create(topic)
     producer = confluent_kafka.Producer({**client.settings, "batch.num.messages": 1, "max.in.flight": 64})
-    consumer = client.consumer(**{"enable.partition.eof": False, "queued.max.messages.kbytes": 1 << 20, "fetch.wait.max.ms": 10})
+    consumer = client.consumer(
+        **{"enable.partition.eof": False, "queued.max.messages.kbytes": 1 << 20, "fetch.wait.max.ms": 10}
+    )
     for one in (producer, consumer):
         one.list_topics(topic, kafka.WITHIN_S)
     began = cpu_s(broker)
@@ -103,13 +119,23 @@ def test_the_latency_during_failed_logins(deployment):
         add_user(deployment, one)
     node.run("topic", "create", topic, "--partitions", 1)
     # The attacker stands for other machines, so it yields the CPU. A flood at another broker shows what it still takes.
-    here, elsewhere = (deployment.own(hosts.Client(name, ["nice", "-n", "10", deployment.installed.go()], deployment.directory, one.bootstrap))
-                       for name, one in (("attacker", node), ("other-attacker", other)))
-    floods = {CALM: (here, None), logins.SCRAM_256: (here, logins.SCRAM_256), logins.PLAIN: (here, logins.PLAIN),
-              f"{logins.SCRAM_256}, at another broker": (elsewhere, logins.SCRAM_256)}
+    here, elsewhere = (
+        deployment.own(
+            hosts.Client(name, ["nice", "-n", "10", deployment.installed.go()], deployment.directory, one.bootstrap)
+        )
+        for name, one in (("attacker", node), ("other-attacker", other))
+    )
+    floods = {
+        CALM: (here, None),
+        logins.SCRAM_256: (here, logins.SCRAM_256),
+        logins.PLAIN: (here, logins.PLAIN),
+        f"{logins.SCRAM_256}, at another broker": (elsewhere, logins.SCRAM_256),
+    }
     p99s, rates = collections.defaultdict(list), collections.defaultdict(list)
     with wire.Client(node.bootstrap) as client:
-        client.secure("127.0.0.1", logins.Login(deployment.ca_file, USER, deployment.librdkafka(node, USER)["sasl.password"]))
+        client.secure(
+            "127.0.0.1", logins.Login(deployment.ca_file, USER, deployment.librdkafka(node, USER)["sasl.password"])
+        )
         for _, (name, (attacker, mechanism)) in itertools.product(range(LATENCY_ROUNDS), floods.items()):
             attacker.start()
             if mechanism:
@@ -122,13 +148,22 @@ def test_the_latency_during_failed_logins(deployment):
             rates[name].append(attacker.call("failed_logins")["ok"] / LATENCY_S)
             attacker.kill()
     p99 = {name: statistics.median(values) for name, values in p99s.items()}
-    rows = [[name, f"{statistics.median(rates[name]):.0f}", f"{value:.2f} ms, {value / p99[CALM]:.2f} x"] for name, value in p99.items()]
+    rows = [
+        [name, f"{statistics.median(rates[name]):.0f}", f"{value:.2f} ms, {value / p99[CALM]:.2f} x"]
+        for name, value in p99.items()
+    ]
     print(table([["failed logins", "per second", "p99 of another client's produce"], *rows]))
-    assert all(min(rates[name]) > 0 for name in floods if name != CALM), "logins have failed during each of these rounds"
+    assert all(min(rates[name]) > 0 for name in floods if name != CALM), (
+        "logins have failed during each of these rounds"
+    )
 
 
 def p99_ms(client, topic):
-    request, end, times = wire.produce_request(topic, wire.batch(bytes(100), timestamp=-1)), time.monotonic() + LATENCY_S, []
+    request, end, times = (
+        wire.produce_request(topic, wire.batch(bytes(100), timestamp=-1)),
+        time.monotonic() + LATENCY_S,
+        [],
+    )
     while (began := time.monotonic()) < end:
         client.socket.sendall(request)
         if error := client.produced()[0]:

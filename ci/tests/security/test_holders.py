@@ -1,4 +1,5 @@
 """The user that fills a shared table pays for it, and the operator sees that user."""
+
 import itertools
 import json
 import time
@@ -17,7 +18,12 @@ PARTITION_PRODUCERS = 1536
 def add_users(node):
     with log_in(node) as admin:
         admin.add_users("tenant", "shop")
-        admin.grant(acl("*", "Create", "Topic", "*"), acl("*", "Write", "Topic", "*"), acl("*", "Read", "Topic", "*"), acl("*", "Read", "Group", "*"))
+        admin.grant(
+            acl("*", "Create", "Topic", "*"),
+            acl("*", "Write", "Topic", "*"),
+            acl("*", "Read", "Topic", "*"),
+            acl("*", "Read", "Group", "*"),
+        )
 
 
 def holders(node, table):
@@ -60,14 +66,23 @@ def test_a_user_with_all_producers_and_series_leaves_some_to_others(deployment):
     shop.create_topic("orders")
 
     def is_admitted(client, producer):
-        return not schemas.errors(client.append("orders", wire.batch(b"job", timestamp=int(time.time() * 1000), producer=(producer, 0, 0))))
+        return not schemas.errors(
+            client.append("orders", wire.batch(b"job", timestamp=int(time.time() * 1000), producer=(producer, 0, 0)))
+        )
+
     assert sum(is_admitted(tenant, producer) for producer in range(PARTITION_PRODUCERS + 10)) == PARTITION_PRODUCERS
     assert all(is_admitted(shop, producer) for producer in range(5000, 5020))
     assert holders(node, "producers")["User:shop"] == 20
 
     def commit(client, group):
-        return schemas.errors(client.request("OffsetCommit", 7, GroupId=group, Topics=[{"Name": "orders", "Partitions": [{}]}]))
-    for client, group in [*((tenant, f"own.{number}") for number in range(1200)), *((shop, f"shop.{number}") for number in range(50))]:
+        return schemas.errors(
+            client.request("OffsetCommit", 7, GroupId=group, Topics=[{"Name": "orders", "Partitions": [{}]}])
+        )
+
+    for client, group in [
+        *((tenant, f"own.{number}") for number in range(1200)),
+        *((shop, f"shop.{number}") for number in range(50)),
+    ]:
         assert until(True, lambda: not commit(client, group))
     assert node.get("/metrics")[1].count('ouzel_consumergroup_members{consumergroup="shop.') == 50
 
@@ -82,13 +97,16 @@ def test_a_user_with_all_memory_for_topics_leaves_room_also_after_a_restart(depl
         with log_in(node, user) as client:
             topics = [{"Name": next(names), "NumPartitions": partitions, "ReplicationFactor": -1}]
             return client.request("CreateTopics", 7, Topics=topics)["Topics"][0]["ErrorCode"]
+
     for partitions in 1000, 100, 10, 1:
         while not create(cluster.nodes[0], "tenant", partitions):
             pass
 
     cluster.stop()
     cluster.start()
-    assert [(create(node, "tenant", 1), create(node, "shop", 6)) for node in cluster.nodes] == [(POLICY_VIOLATION, 0)] * 3
+    assert [(create(node, "tenant", 1), create(node, "shop", 6)) for node in cluster.nodes] == [
+        (POLICY_VIOLATION, 0)
+    ] * 3
     assert holders(cluster.nodes[1], "partitions")["User:shop"] == 18
     assert "topic_memory, and User:tenant holds" in cluster.nodes[2].command_line("cluster", "status").stdout
     assert cluster.nodes[2].run("cluster", "usage").count("User:tenant") >= 5
@@ -97,14 +115,18 @@ def test_a_user_with_all_memory_for_topics_leaves_room_also_after_a_restart(depl
 
 @pytest.mark.slow
 def test_a_user_with_all_memory_for_groups_costs_only_its_own_groups_their_restore(deployment):
-    node = deployment.node(shards=1, settings={"memory.bytes.max": "16MiB", "remote.storage.url": f"file://{deployment.path('bucket')}"})
+    node = deployment.node(
+        shards=1, settings={"memory.bytes.max": "16MiB", "remote.storage.url": f"file://{deployment.path('bucket')}"}
+    )
     add_users(node)
     node.run("topic", "create", "orders", "news", "--partitions", 8)
     tenant, shop = log_in(node, "tenant"), log_in(node, "shop")
 
     def commit(client, group, topic, metadata=""):
         rows = [{"PartitionIndex": index, "CommittedMetadata": metadata} for index in range(8)]
-        return not schemas.errors(client.request("OffsetCommit", 7, GroupId=group, Topics=[{"Name": topic, "Partitions": rows}]))
+        return not schemas.errors(
+            client.request("OffsetCommit", 7, GroupId=group, Topics=[{"Name": topic, "Partitions": rows}])
+        )
 
     def fill(topic):
         assert any(not commit(tenant, f"own.{topic}.{number}", topic, "x" * 4000) for number in range(10_000))

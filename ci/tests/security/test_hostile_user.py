@@ -1,4 +1,5 @@
 """One user runs all known attacks at once against three nodes, and another user's exactly-once pipeline goes on."""
+
 import concurrent.futures
 import contextlib
 import itertools
@@ -19,8 +20,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.timed]
 MEMORY_BYTES = 512 << 20
 SETTINGS = {"memory.bytes.max": MEMORY_BYTES, "connections.max": 200, "group.initial.rebalance.delay.ms": 0}
 # These tables would take minutes to fill beside the other attacks.
-FILLED_FIRST = {"group_memory": attacks.fill_groups, "member_memory": attacks.fill_members,
-                "transaction_memory": attacks.fill_transactional_ids, "topic_memory": attacks.fill_topics}
+FILLED_FIRST = {
+    "group_memory": attacks.fill_groups,
+    "member_memory": attacks.fill_members,
+    "transaction_memory": attacks.fill_transactional_ids,
+    "topic_memory": attacks.fill_topics,
+}
 ATTACK_S, LONG_ATTACK_S, HONEST_S = 90, 300, 30
 STEP_PAUSE_S, NEWCOMER_PAUSE_S = 0.05, 10
 WITHIN_S = 60
@@ -37,8 +42,21 @@ def start_cluster(deployment, name):
     cluster = deployment.cluster(name=name, settings=SETTINGS)
     for user, prefix in ((USER, PREFIX), (VICTIM, VICTIM)):
         deployment.create_user(cluster, user)
-        cluster.run("acl", "add", "--user", user, "--preset", "producer", "--topic-prefix", prefix, "--transactional-id-prefix", prefix)
-        cluster.run("acl", "add", "--user", user, "--preset", "consumer", "--topic-prefix", prefix, "--group-prefix", prefix)
+        cluster.run(
+            "acl",
+            "add",
+            "--user",
+            user,
+            "--preset",
+            "producer",
+            "--topic-prefix",
+            prefix,
+            "--transactional-id-prefix",
+            prefix,
+        )
+        cluster.run(
+            "acl", "add", "--user", user, "--preset", "consumer", "--topic-prefix", prefix, "--group-prefix", prefix
+        )
         with connections.log_in(cluster.nodes[0]) as admin:
             admin.grant(connections.acl(user, "AlterConfigs", "Group", prefix, connections.PREFIXED))
     cluster.run("quota", "set", "--user", USER, "--client-id", attacks.THROTTLED, "--produce", "50KiB")
@@ -56,10 +74,16 @@ def scope(cluster):
     def has_producer(node):
         with connections.log_in(node, USER) as connection:
             return scope.init_producer(connection)
+
     assert until(True, lambda: any(map(has_producer, cluster.nodes)), WITHIN_S)
 
     with client_of(cluster, USER) as client:
-        topics = [{"TopicName": PREFIX + "wide", "Partitions": [{"PartitionIndex": index} for index in range(scope.partition_count)]}]
+        topics = [
+            {
+                "TopicName": PREFIX + "wide",
+                "Partitions": [{"PartitionIndex": index} for index in range(scope.partition_count)],
+            }
+        ]
         for group in attacks.HOARDING_GROUPS:
             client.must(client.coordinator(group, OF_GROUP), "AlterShareGroupOffsets", 0, GroupId=group, Topics=topics)
 
@@ -134,7 +158,10 @@ def start_pipelines(settings, seconds):
 
 def run_queue(cluster, name):
     """Finishes a job of a new queue, which needs new entries in the full tables."""
-    with client_of(cluster, VICTIM) as client, contextlib.closing(queues.Queue(client, client.create(name=name), name)) as queue:
+    with (
+        client_of(cluster, VICTIM) as client,
+        contextlib.closing(queues.Queue(client, client.create(name=name), name)) as queue,
+    ):
         queue.start().add("job")
         session = queue.session()
         assert session.settle(session.take()) == [(0, 1, "job")]
@@ -153,14 +180,26 @@ def report_honest_load(deployment, bytes_per_s, attacked):
     settings = deployment.librdkafka(cluster, VICTIM)
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        load = pool.submit(cluster.run, "bench", "produce", "--record-bytes", 1000, "--rate", bytes_per_s // 1000, "--seconds", HONEST_S,
-                           within_s=HONEST_S + WITHIN_S)
+        load = pool.submit(
+            cluster.run,
+            "bench",
+            "produce",
+            "--record-bytes",
+            1000,
+            "--rate",
+            bytes_per_s // 1000,
+            "--seconds",
+            HONEST_S,
+            within_s=HONEST_S + WITHIN_S,
+        )
         honest = run_pipeline(f"{VICTIM}-honest", settings, HONEST_S)
     load.result()
 
     ratio = attacked.latency_ms(0.99) / honest.latency_ms(0.99)
-    print(f"beside {bytes_per_s / 1e6:.1f} MB/s of honest load: median {honest.latency_ms(0.5)} ms, p99 {honest.latency_ms(0.99)} ms; "
-          f"the p99 under attack is {ratio:.1f} times that")
+    print(
+        f"beside {bytes_per_s / 1e6:.1f} MB/s of honest load: median {honest.latency_ms(0.5)} ms, p99 {honest.latency_ms(0.99)} ms; "
+        f"the p99 under attack is {ratio:.1f} times that"
+    )
 
 
 def leaders_and_terms(cluster):

@@ -2,6 +2,7 @@
 
 The scenario runs in network and mount namespaces of its own. Each host has another network namespace and a directory.
 """
+
 import json
 import os
 import secrets
@@ -26,7 +27,12 @@ EXPORT = "ouzel profile export --for librdkafka"
 NAMES = ["a.lan", "b.lan", "c.lan", "d.lan"]
 BOOTSTRAP = f"a.lan:{machines.KAFKA_PORT}"
 # Each shard has a port after the first one.
-LISTENERS = {"Kafka": range(9092, 9093), "admin": range(9191, 9192), "native": range(9192, 9492), "peer": range(9492, 9792)}
+LISTENERS = {
+    "Kafka": range(9092, 9093),
+    "admin": range(9191, 9192),
+    "native": range(9192, 9492),
+    "peer": range(9492, 9792),
+}
 TOPIC, USER = "topic-of-secrets", "shop"
 WITHIN_S = 60
 
@@ -79,16 +85,30 @@ class Host:
         return os.path.join(self.directory, name)
 
     def shell(self, line):
-        return [*self.interface.enter, "setpriv", "--pdeathsig", "KILL", "env", f"--chdir={self.directory}", f"HOME={self.directory}",
-                "sh", "-c", f"exec {line}"]
+        return [
+            *self.interface.enter,
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            "env",
+            f"--chdir={self.directory}",
+            f"HOME={self.directory}",
+            "sh",
+            "-c",
+            f"exec {line}",
+        ]
 
     def attempt(self, line):
-        return subprocess.run(self.shell(line), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * WITHIN_S)
+        return subprocess.run(
+            self.shell(line), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=2 * WITHIN_S
+        )
 
     def run(self, line):
         done = self.attempt(line)
         if done.returncode:
-            raise RuntimeError(f"`{line}` on {self.name} ended with {done.returncode}: {done.stdout.strip()} {done.stderr.strip()}")
+            raise RuntimeError(
+                f"`{line}` on {self.name} ended with {done.returncode}: {done.stdout.strip()} {done.stderr.strip()}"
+            )
         return done.stdout
 
     def serve(self, flags):
@@ -98,8 +118,10 @@ class Host:
 
     def says(self, words):
         """Waits for a line of the log. Returns it, or None."""
+
         def found():
             return next((line for line in logins.text_of(self.node.log).splitlines() if words in line), None)
+
         until(True, lambda: bool(found()) or not self.node.runs(), WITHIN_S)
         return found()
 
@@ -145,7 +167,9 @@ def check_control(hosts):
         assert passes_through_kcat(record, "-b", BOOTSTRAP), "control: kcat uses a cluster with --insecure"
         hosts[0].run(f"ouzel consume {TOPIC} -e --bootstrap b.lan:{machines.NATIVE_PORT}")
         hosts[1].run(f"ouzel consume {TOPIC} -e --bootstrap a.lan:{machines.NATIVE_PORT}")
-    assert listeners_with(capture, record.encode()) == ["Kafka", "native", "peer"], "control: the capture finds its record"
+    assert listeners_with(capture, record.encode()) == ["Kafka", "native", "peer"], (
+        "control: the capture finds its record"
+    )
 
     for host in hosts:
         host.wipe()
@@ -158,7 +182,9 @@ def check_quick_start(hosts):
     copy_token(hosts)
     start(hosts, WITH_TOKEN)
     exported = logins.write_secret(os.path.abspath("client.conf"), first.run(EXPORT))
-    assert passes_through_kcat(record, "-F", exported), "after the three lines, kcat produces and consumes with the exported settings"
+    assert passes_through_kcat(record, "-F", exported), (
+        "after the three lines, kcat produces and consumes with the exported settings"
+    )
 
     logins.write_secret(first.path("password"), password)
     first.run(f"ouzel user create {USER} --new-password-file password")
@@ -174,19 +200,29 @@ def check_quick_start(hosts):
         assert record in read.splitlines(), f"`ouzel consume` on {host.name} reads the record with the token"
     first.run(f"ouzel cluster status --admin b.lan:{machines.ADMIN_PORT} {WITH_TOKEN}")
     [token] = logins.tokens_of(first.path("token"))
-    texts = {"record": record, "name of the topic": TOPIC, "password of a user": password, "password of admin": admin.password,
-             "password of the token": logins.derived_password(token, "ouzel-node"), "header of a login": "Basic ", "token": token}
+    texts = {
+        "record": record,
+        "name of the topic": TOPIC,
+        "password of a user": password,
+        "password of admin": admin.password,
+        "password of the token": logins.derived_password(token, "ouzel-node"),
+        "header of a login": "Basic ",
+        "token": token,
+    }
     return {name: text.encode() for name, text in texts.items()} | {"bytes of the token": logins.token_bytes(token)}
 
 
 def check_strangers(members, stranger):
     refused = stranger.attempt(SERVE.format(name=stranger.name, id=stranger.id))
-    assert refused.returncode and "--token-file" in refused.stderr and "--insecure" in refused.stderr, \
+    assert refused.returncode and "--token-file" in refused.stderr and "--insecure" in refused.stderr, (
         "a node with neither a token nor --insecure refuses to start, and names both"
+    )
 
     stranger.run(CREATE_TOKEN)
-    for name, flags, remedy in (("without a token", "--insecure", "token, start this node with --token-file"),
-                                ("with another token", WITH_TOKEN, "the same token")):
+    for name, flags, remedy in (
+        ("without a token", "--insecure", "token, start this node with --token-file"),
+        ("with another token", WITH_TOKEN, "the same token"),
+    ):
         stranger.serve(flags)
         assert stranger.says(remedy), f"a node {name} says why it cannot join"
         with wire.Client(BOOTSTRAP) as client:
@@ -196,7 +232,9 @@ def check_strangers(members, stranger):
 
 
 def check_capture(capture, hidden):
-    assert (capture.dropped, listeners_with(capture)) == (0, list(LISTENERS)), "the capture has lost no packet, and has those of all listeners"
+    assert (capture.dropped, listeners_with(capture)) == (0, list(LISTENERS)), (
+        "the capture has lost no packet, and has those of all listeners"
+    )
 
     for name, wanted in hidden.items():
         assert capture.ports_with(wanted) == set(), f"no connection has carried the {name}"
@@ -209,7 +247,7 @@ def check_rotation(hosts):
     first.run("ouzel token rotate token")
     both = logins.write_secret(first.path("both.pem"), first.run("ouzel token ca token"))
     user = logins.Login(both, USER, logins.text_of(first.path("password")))
-    with Load("rotation", TOPIC, {"bootstrap.servers": ",".join(NAMES[:len(hosts)]), **user.librdkafka()}) as load:
+    with Load("rotation", TOPIC, {"bootstrap.servers": ",".join(NAMES[: len(hosts)]), **user.librdkafka()}) as load:
         assert load.goes_on(), "a client with both CAs produces while one node has two tokens"
         spread_token(hosts, 2)
         assert load.goes_on(), "the client goes on"
@@ -238,11 +276,15 @@ def check_rotation(hosts):
 
 def spread_token(hosts, count):
     """Copies the token file of the first host, and waits until each node has read it."""
+
     def counts():
         shown = json.loads(hosts[0].attempt("ouzel security status --json").stdout or "{}")
         return [len(node["tokens"]) for node in shown.get("nodes", [])]
+
     copy_token(hosts)
-    assert until([count] * len(hosts), counts, WITHIN_S) == [count] * len(hosts), f"each node has {count} token(s), without a restart"
+    assert until([count] * len(hosts), counts, WITHIN_S) == [count] * len(hosts), (
+        f"each node has {count} token(s), without a restart"
+    )
 
 
 def logs_in(login):

@@ -1,6 +1,7 @@
 """A user who may write to a topic and to a group sends the producer id of another user's transaction. Producer ids are
 no secret: they stand in every batch. Each such request must fail, and must leave the transaction as it was.
 """
+
 import time
 
 import pytest
@@ -56,8 +57,11 @@ def admin(broker):
 def grant(admin):
     admin.add_users(OWNER, IMPOSTOR, OPERATOR)
     for user in (OWNER, IMPOSTOR):
-        admin.grant(acl(user, "All", "Topic", "*"), acl(user, "All", "Group", GROUP),
-                    acl(user, "Write", "TransactionalId", user, connections.PREFIXED))
+        admin.grant(
+            acl(user, "All", "Topic", "*"),
+            acl(user, "All", "Group", GROUP),
+            acl(user, "Write", "TransactionalId", user, connections.PREFIXED),
+        )
     admin.grant(acl(OPERATOR, "ClusterAction", "Cluster"))
     time.sleep(GRANTED_WITHIN_S)
 
@@ -109,8 +113,13 @@ def test_nobody_uses_the_producer_id_of_another_user(broker, admin, protocol):
 
 def accepted(forged, topic):
     """Returns the names of the forged requests that pass."""
-    found = {"an offset": forged.try_offset(GROUP, topic, 9), "an addition": max(forged.try_add((topic, 0))),
-             "a commit": forged.try_end(True), "an abort": forged.try_end(False), "a marker": forged.try_marker(topic)}
+    found = {
+        "an offset": forged.try_offset(GROUP, topic, 9),
+        "an addition": max(forged.try_add((topic, 0))),
+        "a commit": forged.try_end(True),
+        "an abort": forged.try_end(False),
+        "a marker": forged.try_marker(topic),
+    }
     for partition in PARTITIONS:
         stamp, send = (*forged.identity, forged.sequences[topic, partition]), forged.client.produce_natively
         # A plain batch would take the owner's next sequence. With a higher epoch, it would fence the owner.

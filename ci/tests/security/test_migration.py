@@ -1,4 +1,5 @@
 """A running cluster becomes secure without downtime: open, then permissive, then enforcing."""
+
 import shutil
 
 import pytest

@@ -1,4 +1,5 @@
 """The life of a secure cluster: it grows, shrinks, loses a disk, and is recovered from one node. Its users and ACLs last."""
+
 import shutil
 
 import pytest
@@ -73,6 +74,13 @@ def check_access(change, cluster, acls):
     enforcing = ["enforcing"] * len(cluster.nodes)
     assert until(enforcing, cluster.nodes[0].security_modes, WITHIN_S) == enforcing, f"{change}: all nodes enforce"
 
-    found = {node.id: ([not refusal(lambda: log_in(node, user)) for user in (USER, FORMER_USER)], node.run("acl", "list") == acls)
-             for node in cluster.nodes}
-    assert found == {node.id: ([True, False], True) for node in cluster.nodes}, f"{change}: each node has the same users and ACLs"
+    found = {
+        node.id: (
+            [not refusal(lambda: log_in(node, user)) for user in (USER, FORMER_USER)],
+            node.run("acl", "list") == acls,
+        )
+        for node in cluster.nodes
+    }
+    assert found == {node.id: ([True, False], True) for node in cluster.nodes}, (
+        f"{change}: each node has the same users and ACLs"
+    )

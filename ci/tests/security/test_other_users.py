@@ -1,4 +1,5 @@
 """Commands don't lend their rights to whoever owns a directory, or has written a profile."""
+
 import os
 import tomllib
 from pathlib import Path
@@ -21,11 +22,17 @@ def test_root_is_sent_to_the_owner_of_a_directory_instead_of_following_its_links
     os.link(deployment.token_file, f"{directory}/token")
     os.chown(directory, NOBODY, NOBODY)
 
-    for words in (["cluster", "recover", "--data-dir", directory], ["token", "rotate", f"{directory}/token"],
-                  ["cluster", "recover", "--data-dir", deployment.path("ours"), "--save-inventory", f"{directory}/new"],
-                  ["cluster", "try", "--data-dir", directory], ["cluster", "recover", "--data-dir", f"{directory}/link/"],
-                  ["cluster", "recover", "--data-dir", f"{directory}/link/new"], ["cluster", "recover", "--data-dir", f"{directory}/roots"],
-                  ["security", "replace-ca", f"{directory}/token"], ["backup", "restore", "--from", "file:///absent", "--data-dir", directory]):
+    for words in (
+        ["cluster", "recover", "--data-dir", directory],
+        ["token", "rotate", f"{directory}/token"],
+        ["cluster", "recover", "--data-dir", deployment.path("ours"), "--save-inventory", f"{directory}/new"],
+        ["cluster", "try", "--data-dir", directory],
+        ["cluster", "recover", "--data-dir", f"{directory}/link/"],
+        ["cluster", "recover", "--data-dir", f"{directory}/link/new"],
+        ["cluster", "recover", "--data-dir", f"{directory}/roots"],
+        ["security", "replace-ca", f"{directory}/token"],
+        ["backup", "restore", "--from", "file:///absent", "--data-dir", directory],
+    ):
         assert f"user {NOBODY} controls" in deployment.ouzel(*words).stderr, words
     assert not os.path.exists(victim)
 

@@ -1,6 +1,7 @@
 """The procedures of docs/guides/security.md on three secure nodes, with a client that stays up. Each ends with a rolling restart.
 test_migration.py secures a running cluster.
 """
+
 import json
 import os
 
@@ -52,7 +53,8 @@ def test_a_new_token_needs_no_change_of_clients_and_a_new_ca_waits_for_them(clus
         refused = first.command_line("security", "replace-ca", deployment.token_file, "--wait", 6, "--json")
         assert refused.returncode != 0
         assert json.loads(refused.stdout)["unready_clients"] == [
-            {"host": "127.0.0.1", "client_id": old.name, "principal": f"User:{USER}", "has_refused": True}]
+            {"host": "127.0.0.1", "client_id": old.name, "principal": f"User:{USER}", "has_refused": True}
+        ]
         assert old.goes_on()
 
     with Load("both-cas", TOPIC, {**exported(cluster, deployment), "client.id": old.name}) as new:
@@ -76,7 +78,9 @@ def test_lost_secrets_are_replaced(cluster, deployment):
     first = cluster.nodes[0]
     settings = exported(cluster, deployment)
     deployment.write("token", output_of(deployment.ouzel("token", "create")))
-    settings["ssl.ca.location"] = deployment.write("ca.pem", logins.text_of(settings["ssl.ca.location"]) + cas_of(deployment))
+    settings["ssl.ca.location"] = deployment.write(
+        "ca.pem", logins.text_of(settings["ssl.ca.location"]) + cas_of(deployment)
+    )
 
     with Load("survivor", TOPIC, settings) as load:
         for node in cluster.nodes:
@@ -106,7 +110,16 @@ def test_lost_secrets_are_replaced(cluster, deployment):
 
 def exported(cluster, deployment):
     """Returns the settings that `ouzel profile export` gives to the application."""
-    text = cluster.run("profile", "export", "--for", "librdkafka", "--as", USER, "--as-password-file", deployment.path(f"password-{USER}"))
+    text = cluster.run(
+        "profile",
+        "export",
+        "--for",
+        "librdkafka",
+        "--as",
+        USER,
+        "--as-password-file",
+        deployment.path(f"password-{USER}"),
+    )
     return dict(line.split("=", 1) for line in text.splitlines() if "=" in line and not line.startswith("#"))
 
 

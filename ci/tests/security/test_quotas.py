@@ -1,4 +1,5 @@
 """The rates of producers and consumers that have a quota. They all run at once, and ignore `throttle_time_ms`."""
+
 import collections
 import concurrent.futures
 import itertools
@@ -38,33 +39,60 @@ def test_each_client_gets_its_quota_until_it_is_removed(deployment):
     for _ in range(100):
         until([], lambda: schemas.errors(admin.append(BACKLOG, LARGE_BATCH)))
 
-    loads = [Load("a producer with 1 connection", "producer-1", 1, produce_large),
-             Load("a producer with 8 connections and client ids", "producer-8", 8, produce, client_ids=list("abcdefgh")),
-             Load("a producer with 5 requests in flight", "hasty", 2, lambda connection: produce(connection, 5)),
-             Load("a producer that reconnects for each request", "restless", 3, lambda _: produce_once(log_in(node, "restless"))),
-             Load("a consumer with 1 connection", "consumer-1", 1, fetch), Load("a consumer with 8 connections", "consumer-8", 8, fetch),
-             Load(f"a producer with {CROWD} connections", "crowd", CROWD, produce_large),
-             Load("a consumer that reconnects for each request", "restless-consumer", 3, lambda _: fetch_once(log_in(node, "restless-consumer"))),
-             Load("a native producer", "native-producer", 2, lambda connection: produce_natively(connection, sink), Native),
-             Load("a native consumer", "native-consumer", 2, lambda connection: fetch_natively(connection, source), Native),
-             Load("a client id with a quota", "shared", 2, produce_large, client_ids=["limited"])]
+    loads = [
+        Load("a producer with 1 connection", "producer-1", 1, produce_large),
+        Load("a producer with 8 connections and client ids", "producer-8", 8, produce, client_ids=list("abcdefgh")),
+        Load("a producer with 5 requests in flight", "hasty", 2, lambda connection: produce(connection, 5)),
+        Load(
+            "a producer that reconnects for each request",
+            "restless",
+            3,
+            lambda _: produce_once(log_in(node, "restless")),
+        ),
+        Load("a consumer with 1 connection", "consumer-1", 1, fetch),
+        Load("a consumer with 8 connections", "consumer-8", 8, fetch),
+        Load(f"a producer with {CROWD} connections", "crowd", CROWD, produce_large),
+        Load(
+            "a consumer that reconnects for each request",
+            "restless-consumer",
+            3,
+            lambda _: fetch_once(log_in(node, "restless-consumer")),
+        ),
+        Load("a native producer", "native-producer", 2, lambda connection: produce_natively(connection, sink), Native),
+        Load("a native consumer", "native-consumer", 2, lambda connection: fetch_natively(connection, source), Native),
+        Load("a client id with a quota", "shared", 2, produce_large, client_ids=["limited"]),
+    ]
     admin.add_users("librdkafka", *(load.user for load in loads))
     admin.grant(acl("*", "All", "Topic", "*"), acl("*", "All", "Group", "*"))
     set_quota(admin, "client-id", "limited", BYTES_PER_S)
     for user in ["librdkafka", *(load.user for load in loads[:-1])]:
         set_quota(admin, "user", user, BYTES_PER_S)
 
-    clients = {load.title: [client(node, load, name) for name in itertools.islice(itertools.cycle(load.client_ids), load.count)] for load in loads}
+    clients = {
+        load.title: [
+            client(node, load, name) for name in itertools.islice(itertools.cycle(load.client_ids), load.count)
+        ]
+        for load in loads
+    }
     assignments = []
     members = [library_consumer(deployment.librdkafka(node, "librdkafka"), group, assignments) for group in "ab"]
 
     start = time.monotonic() + SKIPPED_S
     with concurrent.futures.ThreadPoolExecutor(sum(load.count for load in loads) + 3) as pool:
-        running = {load.title: [pool.submit(measure, start, lambda one=one, load=load: load.move(one)) for one in clients[load.title]] for load in loads}
-        running["a producer of librdkafka"] = [pool.submit(measure, start, library_producer(deployment.librdkafka(node, "librdkafka")))]
+        running = {
+            load.title: [
+                pool.submit(measure, start, lambda one=one, load=load: load.move(one)) for one in clients[load.title]
+            ]
+            for load in loads
+        }
+        running["a producer of librdkafka"] = [
+            pool.submit(measure, start, library_producer(deployment.librdkafka(node, "librdkafka")))
+        ]
         running["a pair of librdkafka's consumers"] = [pool.submit(measure, start, move) for _, move in members]
         time.sleep(SKIPPED_S)
-        assert [produce(admin, 20)[1] for _ in range(10)] == [0] * 10, "a user without a quota is not throttled meanwhile"
+        assert [produce(admin, 20)[1] for _ in range(10)] == [0] * 10, (
+            "a user without a quota is not throttled meanwhile"
+        )
         time.sleep(max(0, start + MEASURED_S - time.monotonic()))
         set_quota(admin, "user", "crowd", None)
 
@@ -86,8 +114,13 @@ def test_each_client_gets_its_quota_until_it_is_removed(deployment):
 
 def set_quota(admin, kind, name, bytes_per_s):
     """Sets both quotas, or removes them if the rate is None."""
-    changes = [{"Key": key, "Value": bytes_per_s or 0, "Remove": not bytes_per_s} for key in ("producer_byte_rate", "consumer_byte_rate")]
-    admin.expect("AlterClientQuotas", 1, Entries=[{"Entity": [{"EntityType": kind, "EntityName": name}], "Ops": changes}])
+    changes = [
+        {"Key": key, "Value": bytes_per_s or 0, "Remove": not bytes_per_s}
+        for key in ("producer_byte_rate", "consumer_byte_rate")
+    ]
+    admin.expect(
+        "AlterClientQuotas", 1, Entries=[{"Entity": [{"EntityType": kind, "EntityName": name}], "Ops": changes}]
+    )
 
 
 def client(node, load, client_id):
@@ -111,7 +144,9 @@ def produce(connection, count=1, batch=BATCH):
     for _ in range(count):
         connection.post("Produce", 9, **connections.produce_fields(SINK, batch, acks=1))
     responses = [schemas.response("Produce", 9, connection.next_message()) for _ in range(count)]
-    return sum(len(batch) for response in responses if not schemas.errors(response)), max(schemas.values(responses, "ThrottleTimeMs"))
+    return sum(len(batch) for response in responses if not schemas.errors(response)), max(
+        schemas.values(responses, "ThrottleTimeMs")
+    )
 
 
 def produce_large(connection):
@@ -140,28 +175,51 @@ def produce_natively(connection, place):
 
 
 def fetch_natively(connection, place):
-    return len(connection.native(connections.FETCH, struct.pack("<IIII", 500, 1, 1 << 20, 1) + place + struct.pack("<qI", 0, 1 << 20))[1]), 0
+    return len(
+        connection.native(
+            connections.FETCH, struct.pack("<IIII", 500, 1, 1 << 20, 1) + place + struct.pack("<qI", 0, 1 << 20)
+        )[1]
+    ), 0
 
 
 def library_producer(settings):
     """Returns a `move` that keeps the queue of a producer full."""
     delivered, throttles = [], []
-    producer = confluent_kafka.Producer({**settings, "log_level": 2, "batch.size": 16_384, "throttle_cb": lambda event: throttles.append(event.throttle_time)})
+    producer = confluent_kafka.Producer(
+        {
+            **settings,
+            "log_level": 2,
+            "batch.size": 16_384,
+            "throttle_cb": lambda event: throttles.append(event.throttle_time),
+        }
+    )
 
     def move():
         while len(producer) < 20:
-            producer.produce(SINK, bytes(8000), on_delivery=lambda error, message: delivered.append(0 if error else len(message)))
+            producer.produce(
+                SINK, bytes(8000), on_delivery=lambda error, message: delivered.append(0 if error else len(message))
+            )
         delivered.clear()
         producer.poll(0.1)
         return sum(delivered), max(throttles, default=0)
+
     return move
 
 
 def library_consumer(settings, group, assignments):
     """Returns a member of a group that has begun to read, and its `move`. Notes each of its assignments."""
     throttles = []
-    consumer = confluent_kafka.Consumer({**settings, "log_level": 2, "group.id": group, "group.protocol": "consumer", "auto.offset.reset": "earliest",
-                                         "max.partition.fetch.bytes": len(LARGE_BATCH), "throttle_cb": lambda event: throttles.append(event.throttle_time)})
+    consumer = confluent_kafka.Consumer(
+        {
+            **settings,
+            "log_level": 2,
+            "group.id": group,
+            "group.protocol": "consumer",
+            "auto.offset.reset": "earliest",
+            "max.partition.fetch.bytes": len(LARGE_BATCH),
+            "throttle_cb": lambda event: throttles.append(event.throttle_time),
+        }
+    )
     consumer.subscribe([BACKLOG], on_assign=lambda _, partitions: assignments.extend(group for _ in partitions))
     consumer.poll(30)
     return consumer, lambda: (len(consumer.poll(0.1) or b""), max(throttles, default=0))
@@ -170,7 +228,9 @@ def library_consumer(settings, group, assignments):
 def check_removal(node, admin):
     set_quota(admin, "user", None, 1000)
     connection = log_in(node, "shared")
-    assert 5000 < produce(connection)[1] <= 10_000, "the default quota holds for a user without an entry, and throttle_time_ms is its debt"
+    assert 5000 < produce(connection)[1] <= 10_000, (
+        "the default quota holds for a user without an entry, and throttle_time_ms is its debt"
+    )
 
     set_quota(admin, "user", None, None)
     assert until(0, lambda: produce(log_in(node, "shared"), 20)[1], 5) == 0, "a removed quota throttles no more"

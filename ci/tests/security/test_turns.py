@@ -1,4 +1,5 @@
 """No client decides how long a task keeps its shard, and work ends with its connection (rules T4 to T6)."""
+
 import collections
 import functools
 import pathlib
@@ -33,7 +34,9 @@ class MeasuredNode:
 
     def __init__(self, deployment, name):
         settings = {"memory.bytes.max": "1GiB", "group.initial.rebalance.delay.ms": 0}
-        self.node = deployment.node(name, shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug"))
+        self.node = deployment.node(
+            name, shards=2, settings=settings, extra=("--log-level", "info,ouzel_runtime=debug")
+        )
         self.scope = costly.Scope(PREFIX)
         self.results = []
 
@@ -45,7 +48,7 @@ class MeasuredNode:
 
     def measure(self, history):
         """Sends the requests of those APIs that this node has not had. Returns the longest turns of the last API."""
-        for requests, api in history[len(self.results):]:
+        for requests, api in history[len(self.results) :]:
             with open(self.node.log, errors="replace") as log:
                 log.read()
                 self.results.append([longest_turn(self.node, log, request) for request in requests(api, self.scope)])
@@ -55,7 +58,9 @@ class MeasuredNode:
 @pytest.fixture(scope="module")
 def measured_node(module_testbed):
     """A function that returns the node with a number, and starts it if necessary."""
-    deployment = module_testbed.enter_context(stages.Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    deployment = module_testbed.enter_context(
+        stages.Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed)
+    )
     return functools.cache(lambda number: MeasuredNode(deployment, f"node-{number}"))
 
 
@@ -81,6 +86,7 @@ def long_turns(measured_node, module_testbed):
             if not found:
                 break
         return found
+
     return find
 
 
@@ -88,7 +94,10 @@ def add_user(node, user):
     """Creates a user who may send every request. The node looks up ACLs for it, unlike for a superuser."""
     with connections.log_in(node) as admin:
         admin.add_users(user)
-        admin.grant(acl(user, "All", "Cluster"), *(acl(user, "All", kind, PREFIX, PREFIXED) for kind in ("Topic", "Group", "TransactionalId")))
+        admin.grant(
+            acl(user, "All", "Cluster"),
+            *(acl(user, "All", kind, PREFIX, PREFIXED) for kind in ("Topic", "Group", "TransactionalId")),
+        )
 
 
 def test_every_api_has_costly_requests(node):
@@ -127,12 +136,15 @@ def test_work_ends_with_its_connection_or_its_user(node, end):
         before = worker_s(node)
         time.sleep(0.5)
         return worker_s(node) == before
+
     assert until(True, is_idle, 15)
 
 
 def worker_s(node):
     """Returns the CPU time of the worker threads."""
-    return sum(map(float, re.findall(r'(?m)^ouzel_thread_cpu_seconds_total\{thread="worker"\} (.+)$', node.get("/metrics")[1])))
+    return sum(
+        map(float, re.findall(r'(?m)^ouzel_thread_cpu_seconds_total\{thread="worker"\} (.+)$', node.get("/metrics")[1]))
+    )
 
 
 @pytest.mark.slow
@@ -160,7 +172,9 @@ def longest_turn(node, log, request):
         response = request.send(connection)
 
     turn_ms, task = max(stalls(log.read()), default=(0, ""))
-    print(f"{request.name}: {node.cpu_s() - before_s:.2f} s of CPU, {outcome(request, response)}; longest stall {turn_ms} ms {task}")
+    print(
+        f"{request.name}: {node.cpu_s() - before_s:.2f} s of CPU, {outcome(request, response)}; longest stall {turn_ms} ms {task}"
+    )
     return Turn(turn_ms, task, request.name)
 
 
@@ -169,9 +183,15 @@ def outcome(request, response):
     if request.kind is Native:
         return f"error {response[0]}"
     api = request.name.partition(":")[0]
-    return f"{len(response)} bytes" if len(response) > 4096 else f"errors {schemas.errors(schemas.response(api, costly.VERSIONS[api], response))}"
+    return (
+        f"{len(response)} bytes"
+        if len(response) > 4096
+        else f"errors {schemas.errors(schemas.response(api, costly.VERSIONS[api], response))}"
+    )
 
 
 def stalls(log):
     """Returns the milliseconds and the task of each stall."""
-    return [(int(turn_ms), task) for task, turn_ms in re.findall(r"a task stalled its shard .*?task=(.*) cpu_ms=(\d+)", log)]
+    return [
+        (int(turn_ms), task) for task, turn_ms in re.findall(r"a task stalled its shard .*?task=(.*) cpu_ms=(\d+)", log)
+    ]

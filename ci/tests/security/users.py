@@ -1,4 +1,5 @@
 """The users with which a request is tried. Each one is named after its permissions."""
+
 import collections
 
 from harness.connections import DENY, OPERATIONS, PREFIXED, RESOURCES, acl
@@ -7,12 +8,17 @@ from tests.security.cases import PREFIX, PUBLIC
 # In Kafka, ClusterAction lets a client act as a broker. In ouzel it grants only WriteTxnMarkers, so no user here
 # has it.
 AS_BROKER = ("ClusterAction", "Cluster")
-EVERYTHING = [(operation, kind) for kind in RESOURCES for operation in OPERATIONS if operation not in ("All", "ClusterAction")]
+EVERYTHING = [
+    (operation, kind) for kind in RESOURCES for operation in OPERATIONS if operation not in ("All", "ClusterAction")
+]
 # The operations whose permission includes that of another one.
 IMPLYING = {"Describe": ["Read", "Write", "Delete", "Alter"], "DescribeConfigs": ["AlterConfigs"]}
 # Pairs of permissions of which a request needs only one.
-ALTERNATIVES = [{("Create", "Topic"), ("Create", "Cluster")}, {("Delete", "Topic"), ("Delete", "Cluster")},
-                {("Write", "Topic"), ("IdempotentWrite", "Cluster")}]
+ALTERNATIVES = [
+    {("Create", "Topic"), ("Create", "Cluster")},
+    {("Delete", "Topic"), ("Delete", "Cluster")},
+    {("Write", "Topic"), ("IdempotentWrite", "Cluster")},
+]
 
 User = collections.namedtuple("User", "name allowed denied")
 NOBODY = User("nothing", (), ())
@@ -41,7 +47,9 @@ def lacking(needs):
         equal = {need}.union(*(pair for pair in ALTERNATIVES if need in pair))
         granting = equal | {(other, kind) for other in IMPLYING.get(operation, [])}
         found.append(User(f"all-but-{name_of(need)}", tuple(one for one in EVERYTHING if one not in granting), ()))
-        found.append(User(f"denied-{name_of(need)}", tuple(("All", kind) for kind in RESOURCES), (AS_BROKER, *sorted(equal))))
+        found.append(
+            User(f"denied-{name_of(need)}", tuple(("All", kind) for kind in RESOURCES), (AS_BROKER, *sorted(equal)))
+        )
     return found
 
 
@@ -51,9 +59,16 @@ def of(needs):
 
 def acls(users):
     """Returns the ACLs of these users."""
+
     def one(user, operation, kind, **rest):
-        return acl(user.name, operation, kind, **({} if kind == "Cluster" else {"name": PREFIX, "pattern": PREFIXED}), **rest)
+        return acl(
+            user.name, operation, kind, **({} if kind == "Cluster" else {"name": PREFIX, "pattern": PREFIXED}), **rest
+        )
+
     # Write on any topic would allow InitProducerId.
     public = [acl("*", operation, "Topic", PUBLIC) for operation in ("Read", "Delete")]
-    return [*public, *(one(user, *need) for user in users for need in user.allowed),
-            *(one(user, *need, permission=DENY) for user in users for need in user.denied)]
+    return [
+        *public,
+        *(one(user, *need) for user in users for need in user.allowed),
+        *(one(user, *need, permission=DENY) for user in users for need in user.denied),
+    ]

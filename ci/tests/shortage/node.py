@@ -1,4 +1,5 @@
 """A broker with few resources, and the requests of the tests."""
+
 import contextlib
 import functools
 import time

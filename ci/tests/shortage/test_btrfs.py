@@ -1,4 +1,5 @@
 """Data directories on btrfs, where an overwrite needs free space unless the file has the attribute NOCOW."""
+
 import json
 import shutil
 import subprocess
@@ -92,6 +93,8 @@ def journal_is_nocow(node):
 
 
 def finding(node, check="copy-on-write"):
-    doctor = subprocess.run([node.binary, "doctor", "--json", "--data-dir", node.data, "--shards", "1"], capture_output=True)
+    doctor = subprocess.run(
+        [node.binary, "doctor", "--json", "--data-dir", node.data, "--shards", "1"], capture_output=True
+    )
     [found] = [one for one in json.loads(doctor.stdout)["findings"] if one["check"] == check]
     return found

@@ -1,4 +1,5 @@
 """Brokers that lack file descriptors."""
+
 import contextlib
 import os
 import resource

@@ -1,4 +1,5 @@
 """Brokers on a small ext4 that has no space or no inodes left."""
+
 import json
 import os
 import shutil
@@ -36,7 +37,9 @@ def test_a_broker_starts_and_frees_space_on_a_full_disk(testbed, shards):
         node.start()
         assert node.counts("cut", partitions) == before, f"after {name}"
 
-    doctor = subprocess.run([node.binary, "doctor", "--json", "--data-dir", node.data, "--shards", "1"], capture_output=True)
+    doctor = subprocess.run(
+        [node.binary, "doctor", "--json", "--data-dir", node.data, "--shards", "1"], capture_output=True
+    )
     assert json.loads(doctor.stdout)["starts"]
 
     disk.fill()
@@ -133,7 +136,9 @@ def test_a_member_outlives_a_full_disk_and_a_kill(testbed, shards):
 
 def join_alone(client, group):
     """Forms a stable group with one member. Returns the fields that name the member in a request."""
-    joined = client.request("JoinGroup", 0, GroupId=group, SessionTimeoutMs=SESSION_MS, ProtocolType="other", Protocols=[{"Name": "any"}])
+    joined = client.request(
+        "JoinGroup", 0, GroupId=group, SessionTimeoutMs=SESSION_MS, ProtocolType="other", Protocols=[{"Name": "any"}]
+    )
     assert joined["ErrorCode"] == 0
 
     member = {"GroupId": group, "GenerationId": joined["GenerationId"], "MemberId": joined["Leader"]}

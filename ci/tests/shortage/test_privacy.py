@@ -1,4 +1,5 @@
 """The modes of the files in the data directories of a cluster."""
+
 import contextlib
 import json
 import os
@@ -35,7 +36,11 @@ def use(cluster):
     cluster.run("consume", "t", "--group", "g", "--from", "earliest", "--count", 1)
 
     def is_compacted():
-        return all(re.search(r"^ouzel_compactions_total\S* [1-9]", node.get("/metrics")[1], re.MULTILINE) for node in cluster.nodes)
+        return all(
+            re.search(r"^ouzel_compactions_total\S* [1-9]", node.get("/metrics")[1], re.MULTILINE)
+            for node in cluster.nodes
+        )
+
     assert until(True, is_compacted)
 
 

@@ -1,6 +1,7 @@
 """Opens connections that stall, and holds them. This is a process of its own, which sleeps while other clients are
 measured. Reads one JSON object from stdin, prints a line when the connections are open, and ends with stdin.
 """
+
 import json
 import resource
 import socket
@@ -20,8 +21,7 @@ FETCH_COUNT, FETCH_BYTES = 8, 8 << 20
 
 
 def native_frame(api, body, announced=None):
-    """Returns a native frame. If `announced` is given, the header has that length for the body instead of the real one.
-    """
+    """Returns a native frame. If `announced` is given, the header has that length for the body instead of the real one."""
     length = 20 + (len(body) if announced is None else announced)
     return struct.pack("<IHHHHIQ", length, api, 1, 0, 0, 0, 1) + body
 
@@ -36,9 +36,13 @@ def opening(asked, number):
     is_native = asked["port"] == "native"
     hello = native_frame(HELLO, b"OUZL" + struct.pack("<HHQH", 1, 1, 0, 5) + b"stall") if is_native else b""
     if asked["kind"] == "fetch":
-        return hello + FETCH_COUNT * (native_fetch(asked["topic_id"]) if is_native else wire.fetch_request(asked["topic"], FETCH_BYTES))
+        return hello + FETCH_COUNT * (
+            native_fetch(asked["topic_id"]) if is_native else wire.fetch_request(asked["topic"], FETCH_BYTES)
+        )
     body = bytes(SENT_BYTES[number % len(SENT_BYTES)])
-    return hello + (native_frame(PRODUCE, body, ANNOUNCED_BYTES) if is_native else ANNOUNCED_BYTES.to_bytes(4, "big") + body)
+    return hello + (
+        native_frame(PRODUCE, body, ANNOUNCED_BYTES) if is_native else ANNOUNCED_BYTES.to_bytes(4, "big") + body
+    )
 
 
 def connect(asked, number):

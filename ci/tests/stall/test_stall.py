@@ -1,6 +1,7 @@
 """A broker with default settings has thousands of connections that stop within a large produce request, or never read
 their fetch responses. Another client is measured beside them. The option -s shows the figures.
 """
+
 import collections
 import contextlib
 import functools
@@ -28,9 +29,11 @@ SPARE_FILES = 200
 SMALL = wire.produce_request(TOPIC, wire.batch(100 * b"x"))
 LARGE_BYTES = 900_000
 SCENARIOS = [("produce", "kafka"), ("produce", "native"), ("fetch", "kafka"), ("fetch", "native")]
-REQUESTS = {"large-record": lambda client: client.send(large_request(TOPIC)),
-            "api-versions": wire.Client.apis,
-            "fetch": lambda client: client.ask(wire.fetch_request(TOPIC, 1 << 20))}
+REQUESTS = {
+    "large-record": lambda client: client.send(large_request(TOPIC)),
+    "api-versions": wire.Client.apis,
+    "fetch": lambda client: client.ask(wire.fetch_request(TOPIC, 1 << 20)),
+}
 # Limit for the ratio between two halves of the measurements without stalled connections. If it is higher, the machine
 # is not steady enough for a comparison.
 STEADY_RATIO = 1.5
@@ -99,8 +102,10 @@ def test_the_99th_percentile_of_small_produce_requests_does_not_double(rounds):
     beside = [one.beside_ms for one in rounds]
     p50, p99 = of_rounds(alone)
     p50_beside, p99_beside = of_rounds(beside)
-    print(f"alone and beside stalled connections: p50 {p50:.2f} and {p50_beside:.2f} ms, p99 {p99:.2f} and "
-          f"{p99_beside:.2f} ms, slowest {max(map(max, alone)):.0f} and {max(map(max, beside)):.0f} ms")
+    print(
+        f"alone and beside stalled connections: p50 {p50:.2f} and {p50_beside:.2f} ms, p99 {p99:.2f} and "
+        f"{p99_beside:.2f} ms, slowest {max(map(max, alone)):.0f} and {max(map(max, beside)):.0f} ms"
+    )
 
     halves = [of_rounds(half)[1] for half in (alone[::2], alone[1::2]) if half]
     if p99_beside / p99 >= RATIO_MAX and max(halves) / min(halves) > STEADY_RATIO:
@@ -123,9 +128,17 @@ def measure(broker, client, plan, kind, port):
 @contextlib.contextmanager
 def stalled(broker, kind, port, count):
     """Holds stalled connections in a process of their own."""
-    asked = {"kind": kind, "port": port, "at": broker.native if port == "native" else broker.bootstrap, "count": count,
-             "topic": READ_TOPIC, "topic_id": json.loads(broker.get(f"/api/v1/topics/{READ_TOPIC}")[1])["topic_id"]}
-    with subprocess.Popen([sys.executable, hold.__file__], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as holder:
+    asked = {
+        "kind": kind,
+        "port": port,
+        "at": broker.native if port == "native" else broker.bootstrap,
+        "count": count,
+        "topic": READ_TOPIC,
+        "topic_id": json.loads(broker.get(f"/api/v1/topics/{READ_TOPIC}")[1])["topic_id"],
+    }
+    with subprocess.Popen(
+        [sys.executable, hold.__file__], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as holder:
         print(json.dumps(asked), file=holder.stdin, flush=True)
         assert holder.stdout.readline() == f"{count}\n"
         yield
@@ -172,6 +185,7 @@ def probe(broker, limit_s):
     """Tries the requests of another client beside the stalled ones. Returns {request: seconds or None}, and the status
     of /health.
     """
+
     def ask(work):
         with wire.Client(broker.bootstrap, limit_s) as client:
             work(client)

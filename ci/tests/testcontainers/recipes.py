@@ -2,6 +2,7 @@
 
 The function of a language returns the command that runs its recipe. pins/ has the indirect dependencies of Go and Rust.
 """
+
 import os
 import re
 import shutil
@@ -49,7 +50,13 @@ class Recipe:
 
 def java(recipe, installed, directory):
     jars = installed.jars("testcontainers-java", recipe.dependencies())
-    return [need("java"), "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*", recipe.write("java", directory / "Recipe.java")]
+    return [
+        need("java"),
+        "-XX:TieredStopAtLevel=1",
+        "-cp",
+        f"{jars}/*",
+        recipe.write("java", directory / "Recipe.java"),
+    ]
 
 
 def go(recipe, installed, directory):
@@ -59,13 +66,23 @@ def go(recipe, installed, directory):
         shutil.copy(PINS / name, directory)
     recipe.write("go", directory / "main.go")
 
-    execute("nice", installed.go_compiler(), "build", "-mod=readonly", "-buildvcs=false", cwd=directory,
-            env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
+    execute(
+        "nice",
+        installed.go_compiler(),
+        "build",
+        "-mod=readonly",
+        "-buildvcs=false",
+        cwd=directory,
+        env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""},
+    )
     return [directory / "recipe"]
 
 
 def python(recipe, installed, directory):
-    return [installed.python("testcontainers-python", recipe.dependencies()), recipe.write("python", directory / "recipe.py")]
+    return [
+        installed.python("testcontainers-python", recipe.dependencies()),
+        recipe.write("python", directory / "recipe.py"),
+    ]
 
 
 def node(recipe, installed, directory):

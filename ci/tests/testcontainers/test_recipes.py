@@ -1,4 +1,5 @@
 """Each recipe starts the image, produces a record and consumes it."""
+
 import json
 import re
 from concurrent import futures
@@ -45,9 +46,11 @@ def variables(module_testbed, module_podman):
 @pytest.fixture
 def run(testbed, podman, variables):
     """A function that builds and runs a recipe, and returns the lines of its output."""
+
     def lines(language, changes):
         words = LANGUAGES[language](Recipe(language, changes), testbed.installed, Path(testbed.mkdir("recipe")))
         return podman.execute("sh", "-c", variables + 'exec "$@"', "sh", *words).splitlines()
+
     return lines
 
 
@@ -68,12 +71,22 @@ def test_the_node_module_can_wait_for_the_health_check(run, podman):
 
 
 def test_the_service_of_the_workflow_serves_the_host_once_it_is_healthy(testbed, podman):
-    workflow = Recipe("GitHub Actions", {"registry.example.com": "localhost"}).write("yaml", Path(testbed.path("workflow.yaml")))
+    workflow = Recipe("GitHub Actions", {"registry.example.com": "localhost"}).write(
+        "yaml", Path(testbed.path("workflow.yaml"))
+    )
     execute(containers.tool("check-jsonschema"), "--builtin-schema", "vendor.github-workflows", workflow)
-    service = json.loads(execute(containers.tool("python"), "-c", YAML_TO_JSON, workflow.read_text()))["jobs"]["test"]["services"]["kafka"]
+    service = json.loads(execute(containers.tool("python"), "-c", YAML_TO_JSON, workflow.read_text()))["jobs"]["test"][
+        "services"
+    ]["kafka"]
 
-    podman.podman("run", "--detach", "--name=kafka", *(f"--publish={ports}" for ports in service["ports"]),
-                  *(f"--env={name}={value}" for name, value in service["env"].items()), service["image"])
+    podman.podman(
+        "run",
+        "--detach",
+        "--name=kafka",
+        *(f"--publish={ports}" for ports in service["ports"]),
+        *(f"--env={name}={value}" for name, value in service["env"].items()),
+        service["image"],
+    )
     assert until("", lambda: podman.podman("healthcheck", "run", "kafka", status=None)) == ""
 
     kcat = ("kcat", "-b", "localhost:9092", "-t", "greetings", "-p", 2)

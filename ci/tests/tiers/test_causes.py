@@ -1,4 +1,5 @@
 """When tiered records cannot be read, the command line and the HTTP API say why."""
+
 import json
 import pathlib
 import subprocess
@@ -24,8 +25,12 @@ def page(node, query="offset=0"):
 
 def consume(request, node, *flags):
     """Starts a consumer of one record. It is killed after a while, so that reading its output cannot hang."""
-    process = subprocess.Popen([node.binary, "consume", "t", "--count", "1", "--bootstrap", node.native, *flags],
-                               stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    process = subprocess.Popen(
+        [node.binary, "consume", "t", "--count", "1", "--bootstrap", node.native, *flags],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     timer = threading.Timer(WITHIN_S, process.kill)
     timer.start()
     for cleanup in process.communicate, process.kill, timer.cancel:
@@ -49,9 +54,14 @@ def test_consumers_name_an_outage_of_the_bucket_and_continue_after_it(request, t
         assert UNAVAILABLE in why and str(testbed.path("bucket")) not in why
 
     def read_to_the_end():
-        done = subprocess.run([node.binary, "consume", "t", "-e", "-q", "--timeout-ms", "2000", "-b", node.native], capture_output=True, text=True)
+        done = subprocess.run(
+            [node.binary, "consume", "t", "-e", "-q", "--timeout-ms", "2000", "-b", node.native],
+            capture_output=True,
+            text=True,
+        )
         assert done.returncode == 1, "a timeout must not look like an empty topic"
         return done.stderr
+
     # On a busy machine, the timeout can expire before the broker has reported the cause.
     assert eventually(lambda: UNAVAILABLE in read_to_the_end())
 

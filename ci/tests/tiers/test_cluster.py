@@ -1,4 +1,5 @@
 """Tiered partitions under new leaders, moves, new disks, and the loss of all replicas."""
+
 import shutil
 
 import pytest

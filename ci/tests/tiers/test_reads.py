@@ -1,4 +1,5 @@
 """Fetches and lookups of records that only the bucket has, also while the bucket or an object fails."""
+
 import json
 import os
 import pathlib
@@ -8,7 +9,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness import nodes, wire
-from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MIB, TieredTopic, eventually, quick_settings
+from harness.tiered_topic import (
+    EARLIEST,
+    EARLIEST_LOCAL,
+    LATEST,
+    LATEST_TIERED,
+    MIB,
+    TieredTopic,
+    eventually,
+    quick_settings,
+)
 
 MAX_TIMESTAMP, EARLIEST_PENDING_UPLOAD = -3, -6
 OFFSET_OUT_OF_RANGE, KAFKA_STORAGE_ERROR = 1, 56
@@ -24,11 +34,25 @@ def node(testbed):
 
 def fetch(node, offsets, rack="", bytes_min=1):
     """Fetches partition 0 of topics. Returns the row of each topic. Only a missed wake-up reaches the time limit."""
-    topics = [{"Topic": name, "Partitions": [{"Partition": 0, "CurrentLeaderEpoch": -1, "FetchOffset": offset, "PartitionMaxBytes": MIB}]}
-              for name, offset in offsets.items()]
+    topics = [
+        {
+            "Topic": name,
+            "Partitions": [{"Partition": 0, "CurrentLeaderEpoch": -1, "FetchOffset": offset, "PartitionMaxBytes": MIB}],
+        }
+        for name, offset in offsets.items()
+    ]
     with wire.Client(node.bootstrap, within_s=20) as client:
-        response = client.request("Fetch", 11, ReplicaId=-1, MaxWaitMs=60_000, MinBytes=bytes_min, MaxBytes=MIB, SessionEpoch=-1,
-                                  Topics=topics, RackId=rack)
+        response = client.request(
+            "Fetch",
+            11,
+            ReplicaId=-1,
+            MaxWaitMs=60_000,
+            MinBytes=bytes_min,
+            MaxBytes=MIB,
+            SessionEpoch=-1,
+            Topics=topics,
+            RackId=rack,
+        )
     return {topic["Topic"]: topic["Partitions"][0] for topic in response["Responses"]}
 
 
@@ -36,14 +60,18 @@ def look_up(node, timestamp):
     """Returns the error and the offset."""
     rows = [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": timestamp}]
     with wire.Client(node.bootstrap) as client:
-        row = wire.rows_of(client.request("ListOffsets", 11, ReplicaId=-1, Topics=[{"Name": "t", "Partitions": rows}]))["t", 0]
+        row = wire.rows_of(client.request("ListOffsets", 11, ReplicaId=-1, Topics=[{"Name": "t", "Partitions": rows}]))[
+            "t", 0
+        ]
     return row["ErrorCode"], row["Offset"]
 
 
 def epoch_end(node, epoch):
     rows = [{"Partition": 0, "CurrentLeaderEpoch": -1, "LeaderEpoch": epoch}]
     with wire.Client(node.bootstrap) as client:
-        [row] = client.request("OffsetForLeaderEpoch", 3, ReplicaId=-1, Topics=[{"Topic": "t", "Partitions": rows}])["Topics"][0]["Partitions"]
+        [row] = client.request("OffsetForLeaderEpoch", 3, ReplicaId=-1, Topics=[{"Topic": "t", "Partitions": rows}])[
+            "Topics"
+        ][0]["Partitions"]
     return row["ErrorCode"], row["LeaderEpoch"], row["EndOffset"]
 
 
@@ -86,7 +114,9 @@ def test_lookups_by_time_skip_deleted_records_and_need_no_order(node):
         producer.produce("t", os.urandom(2000), timestamp=timestamp)
     assert producer.flush(60) == 0
     topic.wait_until_tiered(local_mib=0)
-    assert [look_up(node, point)[1] for point in (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD)] == [0, 600, 599, 600]
+    assert [
+        look_up(node, point)[1] for point in (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD)
+    ] == [0, 600, 599, 600]
 
     for start in 0, 202:
         topic.delete_before(start)
@@ -114,7 +144,9 @@ def test_without_the_bucket_only_old_records_fail_and_only_for_that_time(testbed
     assert rows["tail"]["Records"] and not rows["t"]["ErrorCode"]
     assert [look_up(node, point) for point in (EARLIEST, LATEST)] == [(0, 0), (0, ends[last_epoch])]
     assert epoch_end(node, last_epoch) == (0, last_epoch, ends[last_epoch])
-    assert {fetch(node, {"t": 0})["t"]["ErrorCode"], look_up(node, 0)[0], epoch_end(node, first_epoch)[0]} == {KAFKA_STORAGE_ERROR}
+    assert {fetch(node, {"t": 0})["t"]["ErrorCode"], look_up(node, 0)[0], epoch_end(node, first_epoch)[0]} == {
+        KAFKA_STORAGE_ERROR
+    }
 
     os.rename(testbed.path("away"), testbed.path("bucket"))
     topic.check()
@@ -190,12 +222,19 @@ def test_a_client_that_begins_many_loads_does_not_keep_others_from_the_bucket(te
 
 def test_many_partitions_and_batches_beyond_the_cache_are_read_on_small_shards(testbed):
     node = testbed.ouzel(shards=16, settings={**quick_settings(testbed), "memory.bytes.max": "256MiB"})
-    topic, values = TieredTopic(node, {**REMOTE, "max.message.bytes": 8 * MIB}), [os.urandom(5 * MIB), b"small", os.urandom(5 * MIB)]
+    topic, values = (
+        TieredTopic(node, {**REMOTE, "max.message.bytes": 8 * MIB}),
+        [os.urandom(5 * MIB), b"small", os.urandom(5 * MIB)],
+    )
     topic.client.create("wide", 160, **REMOTE)
     assert not topic.client.produce("wide", [{"value": b"v", "partition": index} for index in range(160)])
     assert not topic.client.produce("t", [{"value": value} for value in values], **{"message.max.bytes": 8 * MIB})
     topic.wait_until_tiered(local_mib=0)
-    assert eventually(lambda: not any(row["bytes"] for row in json.loads(node.run("topic", "describe", "wide", "--json"))["partitions"]))
+    assert eventually(
+        lambda: (
+            not any(row["bytes"] for row in json.loads(node.run("topic", "describe", "wide", "--json"))["partitions"])
+        )
+    )
 
     assert [value for _, value in topic.client.read("t")] == values
     assert len(topic.client.read("wide")) == 160
@@ -213,12 +252,16 @@ def test_a_follower_serves_its_rack_from_the_bucket(testbed):
     topic.wait_until_tiered(local_mib=0)
 
     rows = [fetch(node, {"t": 0}, f"rack-{node.id}")["t"] for node in cluster.nodes]
-    assert all((row["ErrorCode"], row["LogStartOffset"], next(wire.batches(row["Records"]))[0]) == (0, 0, 0) for row in rows)
+    assert all(
+        (row["ErrorCode"], row["LogStartOffset"], next(wire.batches(row["Records"]))[0]) == (0, 0, 0) for row in rows
+    )
 
 
 @pytest.mark.slow
 def test_a_hundred_readers_stay_within_the_memory_and_do_not_evict_each_others_blocks(testbed):
-    node = testbed.ouzel(settings={**quick_settings(testbed), "remote.storage.chunk.bytes": "4MiB", "memory.bytes.max": "128MiB"})
+    node = testbed.ouzel(
+        settings={**quick_settings(testbed), "remote.storage.chunk.bytes": "4MiB", "memory.bytes.max": "128MiB"}
+    )
     topic = TieredTopic(node, REMOTE)
     share = len(topic.produce(300, topic.producer(**{"batch.num.messages": 120}))) // 100
     topic.wait_until_tiered(local_mib=0)

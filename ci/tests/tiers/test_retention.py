@@ -1,4 +1,5 @@
 """Uploads, retention, deletions and the settings of tiered topics, on one node."""
+
 import json
 import os
 import time

@@ -1,4 +1,5 @@
 """Tiered storage is switched off long after a follower's disk was full, which made it drop its tiered segments."""
+
 import os
 
 import pytest
@@ -9,20 +10,32 @@ from harness.tiered_topic import EARLIEST, LATEST_TIERED, MIB, RECORDS_PER_MIB, 
 
 pytestmark = pytest.mark.slow
 
-SWITCH_OFF = ["topic", "alter", "t", "--config", "remote.storage.enable=false", "--config", "remote.log.delete.on.disable=true"]
+SWITCH_OFF = [
+    "topic",
+    "alter",
+    "t",
+    "--config",
+    "remote.storage.enable=false",
+    "--config",
+    "remote.log.delete.on.disable=true",
+]
 
 
 @pytest.fixture
 def cluster(testbed):
     disks = [testbed.volume(200 * MIB) for _ in range(3)]
     # Backups would upload the records again right after the switch.
-    return testbed.cluster(disks=disks, settings={**quick_settings(testbed), "journal.bytes.max": "32MiB", "backup.interval.ms": 0})
+    return testbed.cluster(
+        disks=disks, settings={**quick_settings(testbed), "journal.bytes.max": "32MiB", "backup.interval.ms": 0}
+    )
 
 
 @pytest.fixture
 def topic(cluster):
     """A topic whose replicas should keep all records on disk. One follower has dropped some of them."""
-    topic = TieredTopic(cluster, {"remote.storage.enable": "true", "segment.bytes": MIB}, replicas=3, batch_record_count=50)
+    topic = TieredTopic(
+        cluster, {"remote.storage.enable": "true", "segment.bytes": MIB}, replicas=3, batch_record_count=50
+    )
     cluster.wait_for_preferred_leaders()
     topic.produce(4)
     assert eventually(lambda: topic.offset(LATEST_TIERED) >= 3 * RECORDS_PER_MIB)

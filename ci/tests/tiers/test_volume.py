@@ -1,4 +1,5 @@
 """A gigabyte with aborted transactions goes through a local retention of 16 MiB, and Kafka's tools read it."""
+
 import random
 import time
 
@@ -37,14 +38,20 @@ def test_kcat_and_java_read_a_gigabyte_from_any_offset_and_find_it_by_time(testb
 
     kcat, java = install.need("kcat"), testbed.client("kafka-tools", node)
     for isolation in "read_committed", "read_uncommitted":
-        printed = execute(kcat, "-b", node.bootstrap, "-Ceq", "-t", "t", "-X", f"isolation.level={isolation}", "-f", "%o ")
+        printed = execute(
+            kcat, "-b", node.bootstrap, "-Ceq", "-t", "t", "-X", f"isolation.level={isolation}", "-f", "%o "
+        )
         assert list(map(int, printed.split())) == [offset for offset, _ in topic.expected(0, isolation)]
 
         start = chance.randrange(topic.offset(LATEST) // 2)
         found = java.consume("t", 0, start, SAMPLE_COUNT, options=["--isolation-level", isolation])
-        assert [(offset, int(value)) for _, _, offset, _, value in found] == topic.expected(start, isolation)[:SAMPLE_COUNT]
+        assert [(offset, int(value)) for _, _, offset, _, value in found] == topic.expected(start, isolation)[
+            :SAMPLE_COUNT
+        ]
 
     for number in chance.sample(range(ROUND_COUNT), 3):
         assert topic.records[java.do_offset("t", 0, first_ms + number)] == round_starts[number]
-    start, local, tiered, end = (java.do_offset("t", 0, at) for at in ("earliest", "earliest-local", "latest-tiered", "latest"))
+    start, local, tiered, end = (
+        java.do_offset("t", 0, at) for at in ("earliest", "earliest-local", "latest-tiered", "latest")
+    )
     assert start == 0 and end - 32 * RECORDS_PER_MIB <= local <= tiered + 1 <= end

@@ -1,4 +1,5 @@
 """Buckets that lack the chunks which the metadata names (rules B16 and K11)."""
+
 import shutil
 
 import pytest
@@ -33,7 +34,9 @@ def status_with(node, words):
 
 
 def check_uploaded_anew(backups, topic):
-    assert eventually(lambda: any(int(path.name.split("-")[0]) == 0 for path in backups.directory.glob("*/chunks/*/0*")))
+    assert eventually(
+        lambda: any(int(path.name.split("-")[0]) == 0 for path in backups.directory.glob("*/chunks/*/0*"))
+    )
     topic.check()
     with backups.restored(backups.create(topic.broker)) as drill:
         assert list(map(int, drill.run("consume", "t", "-e").split())) == list(topic.records.values())
@@ -69,7 +72,15 @@ def test_a_backup_reports_a_lost_chunk_and_the_remedy_keeps_the_records_on_disk(
         backups.create(node)
     assert "delete-records" not in status_with(node, "re-upload the records")
 
-    node.run("topic", "alter", "t", "--config", "remote.storage.enable=false", "--config", "remote.log.delete.on.disable=true")
+    node.run(
+        "topic",
+        "alter",
+        "t",
+        "--config",
+        "remote.storage.enable=false",
+        "--config",
+        "remote.log.delete.on.disable=true",
+    )
     check_uploaded_anew(backups, topic)
 
 

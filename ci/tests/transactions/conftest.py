@@ -1,4 +1,5 @@
 """The brokers, clients and producers of the tests of transactions."""
+
 import pytest
 
 from harness import nodes
@@ -7,10 +8,16 @@ from harness.transactions import launch
 from harness.transactions.client import Client
 from harness.transactions.producer import Producer
 
-KAFKA_SETTINGS = {"log.cleaner.backoff.ms": 200, "log.retention.check.interval.ms": 500,
-                  "log.initial.task.delay.ms": 0, "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
-                  "group.initial.rebalance.delay.ms": 0, "group.consumer.assignment.interval.ms": 0,
-                  "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3}
+KAFKA_SETTINGS = {
+    "log.cleaner.backoff.ms": 200,
+    "log.retention.check.interval.ms": 500,
+    "log.initial.task.delay.ms": 0,
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
+    "group.initial.rebalance.delay.ms": 0,
+    "group.consumer.assignment.interval.ms": 0,
+    "offsets.topic.num.partitions": 3,
+    "transaction.state.log.num.partitions": 3,
+}
 
 
 @pytest.fixture(scope="session")
@@ -64,6 +71,7 @@ def clients():
 @pytest.fixture
 def new_client(testbed, broker, clients):
     """A function that returns a client with connections of its own."""
+
     def connect():
         client = Client(broker.bootstrap)
         # Under rule X8, a new coordinator closes the connections that are older than its election.
@@ -71,6 +79,7 @@ def new_client(testbed, broker, clients):
         clients.append(client)
         testbed.callback(client.close)
         return client
+
     return connect
 
 

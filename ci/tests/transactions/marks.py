@@ -1,4 +1,5 @@
 """The markers that select the protocols and the broker of a test."""
+
 import pytest
 
 from harness.options import only_if

@@ -14,9 +14,16 @@ from .timeouts import racing_the_timeout
 pytestmark = shares_the_broker
 
 TIMEOUT_MS_MAX = 900_000
-OFFERED = {"InitProducerId": (0, 5), "AddPartitionsToTxn": (0, 3), "AddOffsetsToTxn": (0, 4), "EndTxn": (0, 5),
-           "TxnOffsetCommit": (0, 6), "WriteTxnMarkers": (1, 2), "DescribeTransactions": (0, 0),
-           "ListTransactions": (0, 2)}
+OFFERED = {
+    "InitProducerId": (0, 5),
+    "AddPartitionsToTxn": (0, 3),
+    "AddOffsetsToTxn": (0, 4),
+    "EndTxn": (0, 5),
+    "TxnOffsetCommit": (0, 6),
+    "WriteTxnMarkers": (1, 2),
+    "DescribeTransactions": (0, 0),
+    "ListTransactions": (0, 2),
+}
 
 
 @ouzel_only
@@ -31,8 +38,15 @@ def test_the_broker_offers_the_versions_of_both_protocols(client):
 
 def test_every_version_commits_and_aborts(client):
     topic, group = client.create(), fresh("group")
-    old = [{"Produce": 3 + step, "InitProducerId": min(step, 5), "AddPartitionsToTxn": min(step, 3),
-            **dict.fromkeys(["AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"], min(step, 4))} for step in range(9)]
+    old = [
+        {
+            "Produce": 3 + step,
+            "InitProducerId": min(step, 5),
+            "AddPartitionsToTxn": min(step, 3),
+            **dict.fromkeys(["AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"], min(step, 4)),
+        }
+        for step in range(9)
+    ]
     new = [{"InitProducerId": 5}, {"Produce": 13, "TxnOffsetCommit": 6}]
     all_versions = [*((1, versions) for versions in old), *((2, versions) for versions in new)]
     for number, (protocol, versions) in enumerate(all_versions):
@@ -54,7 +68,7 @@ def test_init_refuses_bad_requests(client, new_producer):
     assert empty["ErrorCode"] == errors.INVALID_REQUEST, "an empty id"
     assert new.but(id=5).try_init()[0] == errors.INVALID_REQUEST, "a producer id without an epoch"
     assert new.but(epoch=5).try_init()[0] == errors.INVALID_REQUEST, "an epoch without a producer id"
-    for timeout_ms in (0, -1, -2**31, TIMEOUT_MS_MAX + 1, 2**31 - 1):
+    for timeout_ms in (0, -1, -(2**31), TIMEOUT_MS_MAX + 1, 2**31 - 1):
         error = new.but(timeout_ms=timeout_ms).try_init()[0]
         assert error == errors.INVALID_TRANSACTION_TIMEOUT, f"a timeout of {timeout_ms} ms"
     assert client.describe(new.name)["ErrorCode"] == errors.TRANSACTIONAL_ID_NOT_FOUND, "the id after these refusals"
@@ -70,8 +84,11 @@ def test_init_raises_the_epoch_once(new_producer):
     assert producer.identity == (first.id, 1), "the identity after InitProducerId with the own epoch"
     assert first.try_init() == (NONE, first.id, 1), "the same request again"
     producer.init()
-    for subject, other in [("an older epoch", first), ("a later epoch", producer.but(epoch=9)),
-                           ("another producer id", producer.but(id=producer.id + 64))]:
+    for subject, other in [
+        ("an older epoch", first),
+        ("a later epoch", producer.but(epoch=9)),
+        ("another producer id", producer.but(id=producer.id + 64)),
+    ]:
         assert other.try_init()[0] == PRODUCER_FENCED, subject
         assert other.but(InitProducerId=3).try_init()[0] == INVALID_PRODUCER_EPOCH, f"{subject} in version 3"
     assert producer.successor().identity == (first.id, 3), "the identity of a successor"
@@ -150,6 +167,7 @@ def test_protocol_1_writes_only_to_added_participants(client, new_producer, is_o
             right = [error] if is_ouzel else [errors.TRANSACTION_ABORTABLE, INVALID_TXN_STATE]
             assert one.try_send(topic, "wrong", partition=partition) in right, f"a batch {moment}"
             assert one.try_offset(group, topic, 9) in right, f"an offset {moment}"
+
     expect_refusals("without a transaction", 0)
     producer.send(topic, "first")
     expect_refusals("without its addition", 1)

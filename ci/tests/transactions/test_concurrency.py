@@ -1,4 +1,5 @@
 """Unrelated transactions, timeouts and compactions interleave in one broker."""
+
 import concurrent.futures
 import inspect
 
@@ -15,7 +16,9 @@ def scenarios():
     """Yields the tests that hold for both protocols and for any broker, and that need only clients."""
     for module in (test_log_life, test_faults, test_reading, test_offsets, test_codes):
         for _, test in inspect.getmembers(module, inspect.isfunction):
-            if getattr(test, "pytestmark", None) == [both_protocols.mark] and FIXTURES.issuperset(inspect.signature(test).parameters):
+            if getattr(test, "pytestmark", None) == [both_protocols.mark] and FIXTURES.issuperset(
+                inspect.signature(test).parameters
+            ):
                 yield test
 
 
@@ -23,8 +26,13 @@ def scenarios():
 def test_the_scenarios_hold_side_by_side(new_client, is_ouzel):
     def play(test, protocol):
         client = new_client()
-        fixtures = {"client": client, "new_client": new_client, "protocol": protocol, "is_ouzel": is_ouzel,
-                    "new_producer": lambda protocol=protocol, **rest: Producer(client, protocol, **rest).init()}
+        fixtures = {
+            "client": client,
+            "new_client": new_client,
+            "protocol": protocol,
+            "is_ouzel": is_ouzel,
+            "new_producer": lambda protocol=protocol, **rest: Producer(client, protocol, **rest).init(),
+        }
         test(**{name: fixtures[name] for name in inspect.signature(test).parameters})
 
     with concurrent.futures.ThreadPoolExecutor(SCENARIOS_AT_ONCE) as pool:

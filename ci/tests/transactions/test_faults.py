@@ -1,4 +1,5 @@
 """Delayed, repeated and racing requests, and the faults that other brokers are known to have with them."""
+
 import concurrent.futures
 import contextlib
 import itertools
@@ -26,8 +27,13 @@ EPOCH_MAX = 32_766
 @long_only
 def test_the_last_epoch_leads_to_a_new_id(client, new_producer):
     topic, group = client.create(), fresh("group")
-    ways = {"commit": new_producer(), "abort": new_producer(), "successor": new_producer(),
-            "own init": new_producer(), "timeout": new_producer(timeout_ms=2000)}
+    ways = {
+        "commit": new_producer(),
+        "abort": new_producer(),
+        "successor": new_producer(),
+        "own init": new_producer(),
+        "timeout": new_producer(timeout_ms=2000),
+    }
     workers = [frames.Worker(producer, topic) for producer in ways.values()]
     for _ in range(EPOCH_MAX):
         frames.end(workers, itertools.repeat(False))
@@ -338,6 +344,7 @@ def test_writing_does_not_postpone_the_timeout(client, new_producer):
         error = producer.try_send(topic, "lost")
         producer.sequences[topic, 0] += 1
         return error
+
     assert eventually(INVALID_PRODUCER_EPOCH, write) == INVALID_PRODUCER_EPOCH, "the error of a batch"
     assert client.settled(topic) == []
 

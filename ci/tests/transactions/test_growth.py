@@ -4,6 +4,7 @@ Each size has a limit that it fills first: the journal, the memory for records, 
 partition. The run lowers the limits that have a setting, so that a third of 1,000,000 transactions reaches them. The
 group's partition of `__consumer_offsets` does not fill its segment of 100 MiB, so it is measured apart.
 """
+
 import collections
 import json
 import os

@@ -21,6 +21,7 @@ def test_a_description_follows_the_transaction(client, new_producer):
 
     def start_ms():
         return client.describe(producer.name)["TransactionStartTimeMs"]
+
     assert (described(), start_ms()) == (("Empty", 123_000, producer.identity, []), -1), "a new id"
     for commit, state in [(True, "CompleteCommit"), (False, "CompleteAbort")]:
         before = records.now_ms()
@@ -52,8 +53,12 @@ def test_a_list_obeys_its_filters(client, new_producer):
 
     def listed(**filters):
         rows = [row for response in client.listings(**filters) for row in response["TransactionStates"]]
-        return sorted((row["TransactionalId"], row["ProducerId"], row["TransactionState"])
-                      for row in rows if row["TransactionalId"].startswith(f"{prefix}-"))
+        return sorted(
+            (row["TransactionalId"], row["ProducerId"], row["TransactionState"])
+            for row in rows
+            if row["TransactionalId"].startswith(f"{prefix}-")
+        )
+
     rows = {one: (one.name, one.id, one.state()) for one in (done, empty, ongoing)}
     for filters, expected in [
         *(({"version": version}, [done, empty, ongoing]) for version in range(3)),
@@ -89,6 +94,7 @@ def test_a_partition_describes_its_open_ranges(client, new_producer):
 
     def described(*fields):
         return {producer: tuple(row[field] for field in fields) for producer, row in client.producers(topic).items()}
+
     found = described("ProducerEpoch", "LastSequence", "CurrentTxnStartOffset")
     assert found == {one.id: (0, 2, 1), two.id: (0, 0, 3)}, "two open ranges"
     assert min(described("CoordinatorEpoch").values()) >= (0,), "Java's abortTransaction needs the coordinator's epoch"

@@ -12,8 +12,12 @@ pytestmark = shares_the_broker
 
 
 def markers(client, topic):
-    return [batch for response in client.responses(topic, isolation=UNCOMMITTED) for batch in response.batches
-            if batch.attributes & wire.CONTROL and batch.records]
+    return [
+        batch
+        for response in client.responses(topic, isolation=UNCOMMITTED)
+        for batch in response.batches
+        if batch.attributes & wire.CONTROL and batch.records
+    ]
 
 
 @both_protocols

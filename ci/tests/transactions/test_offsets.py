@@ -86,8 +86,14 @@ def test_a_deletion_wins_over_a_pending_offset(client, new_producer):
         group = fresh("group")
         client.commit(group, topic, 1)
         producer.send_offset(group, topic, 2)
-        client.must(client.coordinator(group, OF_GROUP), api, version, GroupId=group, GroupsNames=[group],
-                    Topics=[{"Name": topic, "Partitions": [{}]}])
+        client.must(
+            client.coordinator(group, OF_GROUP),
+            api,
+            version,
+            GroupId=group,
+            GroupsNames=[group],
+            Topics=[{"Name": topic, "Partitions": [{}]}],
+        )
         complete(producer)
         assert client.stable_offset(group, topic) == -1, f"the offset after {api}"
 
@@ -138,6 +144,7 @@ def test_the_generation_fences_offsets(client, new_producer):
             Protocols=[{"Name": "a", "Metadata": subscription}],
         )
         return joined["MemberId"], joined["GenerationId"]
+
     member, old = join("", "first")
     client.must(
         route, "SyncGroup", 2, GroupId=group, MemberId=member, GenerationId=old, Assignments=[{"MemberId": member}]
@@ -183,6 +190,7 @@ def test_a_heartbeat_may_overtake_an_offset(client, new_producer):
     def subscribe(*topics):
         assert eventually(len(topics), lambda: owned_after_heartbeat(topics)) == len(topics), "the topics of the member"
         return member["MemberEpoch"]
+
     old, new = subscribe(first), subscribe(first, second)
     producer.send_offset(group, second, 1, member="member", generation=new)
     for subject, topic, name, epoch, error in [

@@ -1,4 +1,5 @@
 """The view of consumers: the last stable offset, the aborted ranges, fetches that wait, and fetch sessions."""
+
 import random
 import select
 import struct
@@ -57,8 +58,11 @@ def test_markers_have_the_layout_of_kafka(client, new_producer):
         )
     client.settle(topic)
     # ouzel also has the outcome in bit 12 of the attributes.
-    found = [(batch.size, batch.attributes & 0xFFF, batch.producer, batch.epoch, key, len(value))
-             for batch in client.fetch(topic).batches[1::2] for _, key, value in batch.records]
+    found = [
+        (batch.size, batch.attributes & 0xFFF, batch.producer, batch.epoch, key, len(value))
+        for batch in client.fetch(topic).batches[1::2]
+        for _, key, value in batch.records
+    ]
     assert found == expected
 
 
@@ -82,6 +86,7 @@ def test_look_ups_by_time_end_at_the_last_stable_offset(client, new_producer):
 
     def look_up(**rest):
         return [client.offset(topic, timestamp=time, **rest) for time in (now, now + 5, now + 15, NEWEST_TIME)]
+
     assert look_up() == [0, -1, -1, -1], "the offsets for read_committed"
     assert look_up(isolation=UNCOMMITTED) == [0, 1, 2, 2], "the offsets for read_uncommitted"
     producer.commit()
@@ -212,6 +217,7 @@ def test_both_wire_protocols_hide_the_aborted_batches_of_the_other(testbed, brok
 
     def send(one, value):
         return native.produce_natively(topic_id, 0, records.build_native(value, (*one.identity, 0)))
+
     late = producer.but()
     for commit in (False, True):
         assert send(producer, f"native {commit}") == NONE, "a native batch"
@@ -227,7 +233,7 @@ def test_both_wire_protocols_hide_the_aborted_batches_of_the_other(testbed, brok
     body = struct.pack("<IIII", 0, 0, 1 << 20, 1) + place + struct.pack("<qIB", 0, 1 << 20, 1)
     # The trailer has the index of the result, the last stable offset, and the aborted ranges.
     trailer = struct.pack("<IqI4q", 0, 6, 2, producer.id, 0, producer.id, 4)
-    assert native.native(connections.FETCH, body)[1][-len(trailer):] == trailer, "the trailer of a native fetch"
+    assert native.native(connections.FETCH, body)[1][-len(trailer) :] == trailer, "the trailer of a native fetch"
 
 
 def end_by_control(broker, producer):

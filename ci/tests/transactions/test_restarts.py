@@ -1,4 +1,5 @@
 """Transactions in all their phases across kills, restarts, other numbers of shards, and moves."""
+
 from confluent_kafka import Consumer, TopicPartition
 
 from harness import wire
@@ -129,11 +130,15 @@ def restart(broker, is_clean=False, shards=None):
 
 @own_broker(spare_shards=1)
 def test_transactions_survive_restarts(broker, client, new_producer, shards):
-    across(client, new_producer, {
-        "kill -9": lambda _: restart(broker),
-        "a stop, and one more shard": lambda _: restart(broker, True, shards + 1),
-        "kill -9, and one shard": lambda _: restart(broker, shards=1),
-    })
+    across(
+        client,
+        new_producer,
+        {
+            "kill -9": lambda _: restart(broker),
+            "a stop, and one more shard": lambda _: restart(broker, True, shards + 1),
+            "kill -9, and one shard": lambda _: restart(broker, shards=1),
+        },
+    )
 
 
 @cluster_only
@@ -151,8 +156,14 @@ def test_transactions_survive_the_loss_of_each_node(broker, client, new_producer
 @cluster_only
 @own_broker(count=4, shards=1)
 def test_transactions_survive_moves(broker, client, new_producer):
-    across(client, new_producer, {"a move of the partitions": lambda topics: move(broker, topics),
-                                  "a move of the coordinators": lambda _: move(broker, INTERNAL)})
+    across(
+        client,
+        new_producer,
+        {
+            "a move of the partitions": lambda topics: move(broker, topics),
+            "a move of the coordinators": lambda _: move(broker, INTERNAL),
+        },
+    )
 
 
 def move(cluster, topics):
@@ -165,6 +176,7 @@ def move(cluster, topics):
 
     def have_moved():
         return all(cluster.replicas_of(topic) == all_targets[topic] for topic in topics) and not cluster.moving()
+
     assert until(True, have_moved, MOVED_WITHIN_S), f"the moves do not end: {cluster.moving()}"
 
 
@@ -181,8 +193,9 @@ def test_a_consumer_gets_its_offsets_after_their_coordinator_has_moved(testbed, 
     former = client.coordinator(group, OF_GROUP)()
     move(broker, ["__consumer_offsets"])
     for version in range(1, 8):
-        response = client.at(former).request("OffsetFetch", version, GroupId=group,
-                                             Topics=[{"Name": topic, "PartitionIndexes": [0]}])
+        response = client.at(former).request(
+            "OffsetFetch", version, GroupId=group, Topics=[{"Name": topic, "PartitionIndexes": [0]}]
+        )
         assert error_of(only(response, "Partitions")) == errors.NOT_COORDINATOR, f"the partition in version {version}"
     # librdkafka still has the former coordinator.
     consumer.assign([TopicPartition(topic, 0)])

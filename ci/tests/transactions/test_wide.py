@@ -1,4 +1,5 @@
 """Transactions over many partitions and many shards."""
+
 import pytest
 
 from harness import schemas, wire

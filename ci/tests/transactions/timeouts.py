@@ -1,4 +1,5 @@
 """Requests in a transaction with a short timeout, which may expire first on a busy machine."""
+
 import contextlib
 import time
 

@@ -1,4 +1,5 @@
 """A real ouzel broker for the tests of a Python program. It runs as a child process."""
+
 from __future__ import annotations
 
 import contextlib
@@ -15,8 +16,13 @@ __all__ = ["Broker", "StartError", "binary"]
 _START_S_MAX = 60
 # These settings let many brokers run at once, and let a new group begin without a delay.
 _SETTINGS = {
-    "kafka": "127.0.0.1:0", "native": "127.0.0.1:0", "admin": "127.0.0.1:0",
-    "shards": 1, "journal.bytes.max": "32MiB", "memory.bytes.max": "64MiB", "group.initial.rebalance.delay.ms": 0,
+    "kafka": "127.0.0.1:0",
+    "native": "127.0.0.1:0",
+    "admin": "127.0.0.1:0",
+    "shards": 1,
+    "journal.bytes.max": "32MiB",
+    "memory.bytes.max": "64MiB",
+    "group.initial.rebalance.delay.ms": 0,
 }
 
 
@@ -46,7 +52,9 @@ class Broker:
             self._log = directory / "log"
             with self._log.open("w") as log:
                 words = [binary(), "serve", "--stop-with-stdin", f"--data-dir={directory / 'data'}", *flags]
-                process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=variables, text=True)
+                process = subprocess.Popen(
+                    words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=variables, text=True
+                )
             cleanup.enter_context(process)
             # The data are deleted next, so a clean stop would only cost time.
             cleanup.callback(process.kill)

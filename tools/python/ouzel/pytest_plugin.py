@@ -1,11 +1,14 @@
 """The fixture `ouzel_broker`. pytest finds it through the entry point of the wheel."""
+
 import pytest
 
 from . import Broker
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "ouzel(topics, settings): the arguments for the broker of the fixture ouzel_broker")
+    config.addinivalue_line(
+        "markers", "ouzel(topics, settings): the arguments for the broker of the fixture ouzel_broker"
+    )
 
 
 @pytest.fixture

@@ -1,4 +1,5 @@
 """The samples of stock consumers that are behind, slow or far away. Each has a result for ouzel and one for Kafka."""
+
 import contextlib
 import itertools
 import os
@@ -77,8 +78,10 @@ def busy_consumers(machine, server):
         time.sleep(4 * machine.seconds)
         before = [program.records(BACKLOG_PARTITIONS) for program in running]
         time.sleep(4 * machine.seconds)
-        return {program.name: [now - then for now, then in zip(program.records(BACKLOG_PARTITIONS), earlier)]
-                for program, earlier in zip(running, before)}
+        return {
+            program.name: [now - then for now, then in zip(program.records(BACKLOG_PARTITIONS), earlier)]
+            for program, earlier in zip(running, before)
+        }
 
 
 def in_turns(measure, *arguments):
@@ -87,8 +90,9 @@ def in_turns(measure, *arguments):
 
     @on(backlogs)
     def sample(machine, sides):
-        order = list(sides)[::-1 if next(rounds) % 2 else 1]
+        order = list(sides)[:: -1 if next(rounds) % 2 else 1]
         return {name: measure(machine, sides[name], *arguments) for name in order}
+
     return sample
 
 
@@ -99,6 +103,7 @@ def slow_neighbours(machine, server, batch_bytes_max):
     fill_page_cache(server)
     rates = {side: {client: [] for client in FAST_CLIENTS} for side in ("subject", "reference")}
     with Probe("live", 500, 1, "receipt", server.bootstrap, core=GENERATOR_CORE) as probe:
+
         def measure(side):
             # The probe runs on its own, because ouzel throttles reads from disk while a producer is active.
             with probe.sending(0.3):
@@ -126,7 +131,7 @@ def slow_readers(server):
             address, rate = link.bootstrap, 0
             if client == KAFKA_GO:
                 address, rate = server.bootstrap, SLOW_BYTES_PER_S // ARCHIVE_RECORD_BYTES
-            assignments = [[partition] for partition in ARCHIVE_PARTITIONS[number::len(CLIENTS)]]
+            assignments = [[partition] for partition in ARCHIVE_PARTITIONS[number :: len(CLIENTS)]]
             running.append(stack.enter_context(programs.consumers(client, address, "archive", assignments, rate)))
 
         def bytes_per_reader():
@@ -170,6 +175,7 @@ def fill_page_cache(server):
 def catch_up(client, bootstrap, seconds):
     """Returns the MB/s at which a client reads the backlog, from its first record until the end or the time limit."""
     with backlog_consumer(client, bootstrap) as program:
+
         def wait_for(records, within_s):
             until(True, lambda: sum(program.records(BACKLOG_PARTITIONS)) >= records, within_s, every_s=0.02)
 

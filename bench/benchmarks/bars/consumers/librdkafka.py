@@ -1,4 +1,5 @@
 """The consumers of librdkafka. programs.py describes the arguments and the output."""
+
 import collections
 import os
 import sys

@@ -11,6 +11,7 @@ the records of each partition under that partition's number. The proxy counts th
 `fetching`, and those of them that either side has ended as `closed`. kafka-go, which needs no proxy to be slow, counts
 `closed` itself.
 """
+
 import collections
 import contextlib
 import functools
@@ -35,9 +36,11 @@ def commands():
     go = installed.go("paced-consumers", os.path.join(SOURCES, "go"))
     class_path = installed.compiled("paced-consumer", os.path.join(SOURCES, "PacedConsumer.java"))
     # The optimizing compiler would take much of the core for longer than a sample lasts.
-    return {JAVA: ["java", "-Xms512M", "-Xmx512M", "-XX:TieredStopAtLevel=1", "-cp", class_path, "PacedConsumer"],
-            LIBRDKAFKA: [installed.python(), os.path.join(SOURCES, "librdkafka.py")],
-            **{name: [go, name] for name in (KAFKA_GO, FRANZ_GO, "proxy")}}
+    return {
+        JAVA: ["java", "-Xms512M", "-Xmx512M", "-XX:TieredStopAtLevel=1", "-cp", class_path, "PacedConsumer"],
+        LIBRDKAFKA: [installed.python(), os.path.join(SOURCES, "librdkafka.py")],
+        **{name: [go, name] for name in (KAFKA_GO, FRANZ_GO, "proxy")},
+    }
 
 
 class Counting(Program):

@@ -2,6 +2,7 @@
 
 The reference is the final state of the original cluster, which the other checks compare with the ledgers.
 """
+
 import collections
 import copy
 import itertools
@@ -9,8 +10,10 @@ from dataclasses import dataclass, field
 
 from programs.nemesis.transactions.checker import COMMITTED, name_of
 
-CHECKS = {"restore": "a backup restores with all earlier records, whole transactions and the positions of the groups",
-          "tiers": "old records leave the disks, and a fetch gets them or a retriable error"}
+CHECKS = {
+    "restore": "a backup restores with all earlier records, whole transactions and the positions of the groups",
+    "tiers": "old records leave the disks, and a fetch gets them or a retriable error",
+}
 
 # `number` names the backup. `began` and `ended` are the times of its request and its response, by the monotonic clock.
 Backup = collections.namedtuple("Backup", "number began ended")
@@ -82,12 +85,16 @@ class Promises:
         backed_up = {record for record in self.original.logs[place] if record.offset < restored.ends[place]}
         tail = list(itertools.dropwhile(backed_up.__contains__, restored.logs[place]))
         letters = {(record.key, record.value) for record in self.original.logs[place]}
-        return {record.offset for record in tail} if all((record.key, record.value) in letters for record in tail) else set()
+        return (
+            {record.offset for record in tail}
+            if all((record.key, record.value) in letters for record in tail)
+            else set()
+        )
 
     def wrong_keys(self, restored):
         for place, whole in self.keys.items():
             ledger = copy.copy(whole)
-            ledger.records = whole.records[:restored.ends[place]]
+            ledger.records = whole.records[: restored.ends[place]]
             if fault := ledger.check_state(restored.logs[place]):
                 yield f"{name_of(place)}: {fault}"
 

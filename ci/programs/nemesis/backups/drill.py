@@ -1,4 +1,5 @@
 """An operator who asks for backups during the faults, and in the end restores two of them and a deleted topic."""
+
 import concurrent.futures
 import contextlib
 import json
@@ -42,7 +43,10 @@ class Drill:
                 turn()
 
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            threads = [pool.submit(repeat, self.back_up, self.run.backup_turn_s), pool.submit(repeat, self.read_old_record, READ_TURN_S)]
+            threads = [
+                pool.submit(repeat, self.back_up, self.run.backup_turn_s),
+                pool.submit(repeat, self.read_old_record, READ_TURN_S),
+            ]
             try:
                 yield
             finally:
@@ -69,24 +73,41 @@ class Drill:
     def order(self, *words, within_s=brokers.COMMAND_WITHIN_S):
         """Runs a command against any node. Returns its output."""
         node = self.chance.choice(self.cluster.nodes)
-        done = subprocess.run([self.cluster.binary, *words], env=os.environ | {"OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native},
-                              capture_output=True, text=True, timeout=within_s)
+        done = subprocess.run(
+            [self.cluster.binary, *words],
+            env=os.environ | {"OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native},
+            capture_output=True,
+            text=True,
+            timeout=within_s,
+        )
         if done.returncode:
-            raise RuntimeError(f"ouzel {' '.join(words)} ended with {done.returncode}: {(done.stdout + done.stderr)[-500:]}")
+            raise RuntimeError(
+                f"ouzel {' '.join(words)} ended with {done.returncode}: {(done.stdout + done.stderr)[-500:]}"
+            )
         return done.stdout
 
     def read_old_record(self):
         """Fetches any acknowledged record of the bulk at each node that claims its partition."""
         log = self.chance.choice(self.run.records.ledgers[load.BULK])
-        claims = {node for node, (_, leaders) in self.run.probes.views.copy().items() if leaders.get((log.topic, log.index)) == node}
+        claims = {
+            node
+            for node, (_, leaders) in self.run.probes.views.copy().items()
+            if leaders.get((log.topic, log.index)) == node
+        }
         for node in [node for node in self.cluster.nodes if node.id in claims and log.acknowledged]:
             offset = self.chance.randrange(log.acknowledged)
             with contextlib.suppress(OSError), wire.Client(node.bootstrap, probes.RESPONSE_S_MAX) as client:
-                client.socket.sendall(wire.fetch_request(log.topic, probes.FETCH_BYTES, log.index, offset, READ_WAIT_MS))
+                client.socket.sendall(
+                    wire.fetch_request(log.topic, probes.FETCH_BYTES, log.index, offset, READ_WAIT_MS)
+                )
                 error, _, records = client.fetched()
                 self.read_count += bool(records)
                 if error == wire.OFFSET_OUT_OF_RANGE or (records and log.records[offset].value not in records):
-                    self.history.note("tiers", f"node {node.id} denies or changes offset {offset} of {log.name}: error {error}", time.monotonic())
+                    self.history.note(
+                        "tiers",
+                        f"node {node.id} denies or changes offset {offset} of {log.name}: error {error}",
+                        time.monotonic(),
+                    )
 
     def judge(self, transactions=(), loops=()):
         """Checks the tiers and the restores. Call it when the cluster is whole and idle. See `Promises` for the arguments."""
@@ -110,25 +131,44 @@ class Drill:
         self.order("cluster", "verify", "--remote", within_s=VERIFY_S_MAX)
 
     def have_records_left(self):
-        topics = [{"Name": load.BULK, "Partitions": [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": LOCAL_START}]}]
+        topics = [
+            {
+                "Name": load.BULK,
+                "Partitions": [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": LOCAL_START}],
+            }
+        ]
         with wire.Client(self.chance.choice(self.cluster.nodes).bootstrap) as client:
-            return wire.rows_of(client.request("ListOffsets", 8, ReplicaId=-1, Topics=topics))[load.BULK, 0]["Offset"] > 0
+            return (
+                wire.rows_of(client.request("ListOffsets", 8, ReplicaId=-1, Topics=topics))[load.BULK, 0]["Offset"] > 0
+            )
 
     def judge_backups(self, transactions, loops):
         inputs = dict.fromkeys(load.GROUPS, load.LIBRDKAFKA) | {group: source for group, (source, _) in loops.items()}
         keys = {(log.topic, log.index): log for log in self.run.records.ledgers[load.KEYS]}
-        promises = Promises(self.state_of(self.cluster, inputs), self.history.watermarks, keys, time.monotonic(), transactions, loops,
-                            (DEAD_LETTERS,))
+        promises = Promises(
+            self.state_of(self.cluster, inputs),
+            self.history.watermarks,
+            keys,
+            time.monotonic(),
+            transactions,
+            loops,
+            (DEAD_LETTERS,),
+        )
         if not self.backups:
             self.history.note("progress", f"no complete backup was made under load: {self.failure}")
-        under_load = self.chance.sample(self.backups[len(self.backups) // 2:], min(1, len(self.backups)))
+        under_load = self.chance.sample(self.backups[len(self.backups) // 2 :], min(1, len(self.backups)))
         if not until(True, self.back_up, WITHIN_S, LOOK_S):
             raise RuntimeError(f"the whole cluster makes no backup: {self.failure}")
 
         for backup in (*under_load, self.backups[-1]):
-            print(f"{time.monotonic() - self.run.began:4.0f} s  of {len(self.backups)} backups, that of {backup.began - self.run.began:.0f} s is restored")
+            print(
+                f"{time.monotonic() - self.run.began:4.0f} s  of {len(self.backups)} backups, that of {backup.began - self.run.began:.0f} s is restored"
+            )
             with self.restored(backup) as cluster:
-                for text in [*promises.violations(self.state_of(cluster, inputs), backup.began), *self.run.queues.restore_faults(cluster, backup)]:
+                for text in [
+                    *promises.violations(self.state_of(cluster, inputs), backup.began),
+                    *self.run.queues.restore_faults(cluster, backup),
+                ]:
                     self.history.note("restore", f"backup {backup.number}: {text}", min(backup.began, self.run.ended))
 
         # Deleting a topic also deletes its committed offsets, so this has to be one that no group reads.
@@ -150,13 +190,27 @@ class Drill:
     def restored(self, backup):
         """Yields a cluster of one node that has a backup, and only reads the bucket."""
         url = self.cluster.bucket.url
-        cluster = nodes.Cluster(self.cluster.binary, os.path.join(self.run.directory, "restored"), 1,
-                                settings={"remote.storage.url": url, "remote.storage.read.only": "true"})
+        cluster = nodes.Cluster(
+            self.cluster.binary,
+            os.path.join(self.run.directory, "restored"),
+            1,
+            settings={"remote.storage.url": url, "remote.storage.read.only": "true"},
+        )
         [node] = cluster.nodes
         node.stand_alone()
         brokers.remove(node.data)
-        self.order("backup", "restore", "--from", url, "--backup", str(backup.number), "--data-dir", node.data,
-                   "--node-id", str(node.id))
+        self.order(
+            "backup",
+            "restore",
+            "--from",
+            url,
+            "--backup",
+            str(backup.number),
+            "--data-dir",
+            node.data,
+            "--node-id",
+            str(node.id),
+        )
         with cluster:
             yield cluster
 
@@ -174,7 +228,10 @@ class Drill:
                 return str(error)
             state.ends = {place: high for place, (_, high) in ends.items() if place[0] in self.run.topics}
             is_pending = any(None in found.values() for found in state.offsets.values())
-            return "a transaction stays open" if is_pending or any(last < high for last, high in ends.values()) else None
+            return (
+                "a transaction stays open" if is_pending or any(last < high for last, high in ends.values()) else None
+            )
+
         if reason := until(None, lack, WITHIN_S, LOOK_S):
             raise RuntimeError(f"{cluster.name}: {reason}")
         if missing := {*self.run.topics} - {topic for topic, _ in state.ends}:

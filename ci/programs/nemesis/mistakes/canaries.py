@@ -1,6 +1,7 @@
 """Canaries: records with values that occur nowhere else, so a search of the files needs to know no format. Their topics
 have neither retention nor compaction.
 """
+
 import collections
 import itertools
 import subprocess
@@ -36,21 +37,32 @@ class Canaries:
             if row["LeaderId"] == node.id:
                 mark = MARK % next(self.numbers)
                 value = mark + GAP * (1 if topic == TOPIC else ONLY_COPY_GAPS) + mark
-                connection.socket.sendall(wire.produce_request(topic, wire.batch(value, timestamp=probes.NO_TIMESTAMP), index))
+                connection.socket.sendall(
+                    wire.produce_request(topic, wire.batch(value, timestamp=probes.NO_TIMESTAMP), index)
+                )
                 error, offset = connection.produced()
                 if not error:
                     self.acked[mark] = Canary(topic, index, offset)
 
     def note_tiers(self, node):
-        ends = {topic: [one.get("remote_end") or 0 for one in node.api(f"topics/{topic}")["partitions"]] for topic in self.topics}
-        self.tiered |= {mark for mark, canary in self.expected(()).items() if canary.offset < ends[canary.topic][canary.index]}
+        ends = {
+            topic: [one.get("remote_end") or 0 for one in node.api(f"topics/{topic}")["partitions"]]
+            for topic in self.topics
+        }
+        self.tiered |= {
+            mark for mark, canary in self.expected(()).items() if canary.offset < ends[canary.topic][canary.index]
+        }
 
     def only_copies(self, node):
         """Returns the marks without replicas in the files of a node."""
         return {mark for mark in search([node]) if mark in self.acked and self.acked[mark].topic != TOPIC}
 
     def expected(self, excused):
-        return {mark: canary for mark, canary in self.acked.copy().items() if canary.topic in self.topics and mark not in excused}
+        return {
+            mark: canary
+            for mark, canary in self.acked.copy().items()
+            if canary.topic in self.topics and mark not in excused
+        }
 
     def disk_faults(self, nodes, within_s=SEARCH_S):
         """Yields the check and the text of faults. So does the next method."""
@@ -60,6 +72,7 @@ class Canaries:
             for mark in search(nodes):
                 missing.pop(mark, None)
             return bool(missing)
+
         until(False, look, within_s, LOOK_S)
         yield from (("disks", f"no file has {text}") for text in described(missing))
 
@@ -76,7 +89,17 @@ class Canaries:
 
 def search(nodes):
     """Returns the marks in the data directories of nodes. A file may vanish meanwhile."""
-    command = ["env", "LC_ALL=C", "grep", "--recursive", "--text", "--no-filename", "--only-matching", PATTERN, *(node.data for node in nodes)]
+    command = [
+        "env",
+        "LC_ALL=C",
+        "grep",
+        "--recursive",
+        "--text",
+        "--no-filename",
+        "--only-matching",
+        PATTERN,
+        *(node.data for node in nodes),
+    ]
     return set(subprocess.run(command, capture_output=True).stdout.splitlines())
 
 

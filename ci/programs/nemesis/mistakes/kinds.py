@@ -1,6 +1,7 @@
 """The mistakes. Each is a context like those of faults.py, but takes the `Operator` of the round. The node of that
 operator has a snapshot from the beginning of the round.
 """
+
 import contextlib
 import json
 import os
@@ -67,7 +68,13 @@ def copy(operator, chance):
 def clone(operator, chance):
     operator.clone = operator.node.clone(operator.cluster.others(operator.node))
     operator.clone.spawn()
-    yield Fault("another machine starts on its snapshot", [operator.node.id], away=[], hold_s=chance.uniform(1, 7), is_visible=False)
+    yield Fault(
+        "another machine starts on its snapshot",
+        [operator.node.id],
+        away=[],
+        hold_s=chance.uniform(1, 7),
+        is_visible=False,
+    )
 
 
 @contextlib.contextmanager
@@ -103,20 +110,34 @@ def rescue(operator, chance):
 
     def order(*words):
         return asked.ask("rescue", str(node.id), *words, within_s=brokers.COMMAND_WITHIN_S)[1]
+
     outputs = []
 
     def shows_plan():
         outputs.append(order("--json"))
         # An error is JSON too.
         return outputs[-1].startswith("{") and '"plan":' in outputs[-1]
+
     if not until(True, shows_plan):
         raise RuntimeError(f"ouzel cluster rescue shows no plan: {outputs[-1]}")
     shown = json.JSONDecoder().raw_decode(outputs[-1])[0]
-    if shown["plan"] and not shown["replica_sets"] and all(one["topic"].startswith(ONLY_COPIES) for one in shown["partitions"]):
+    if (
+        shown["plan"]
+        and not shown["replica_sets"]
+        and all(one["topic"].startswith(ONLY_COPIES) for one in shown["partitions"])
+    ):
         operator.accept_loss()
         yield restarted(order("--accept-loss", "--plan", shown["plan"]).splitlines()[-1], node)
     else:
         yield restarted("no plan has only the partitions of this node", node)
 
 
-MISTAKES = {"snapshot": snapshot, "outage": outage, "copy": copy, "clone": clone, "swap": swap, "removed": removed, "rescue": rescue}
+MISTAKES = {
+    "snapshot": snapshot,
+    "outage": outage,
+    "copy": copy,
+    "clone": clone,
+    "swap": swap,
+    "removed": removed,
+    "rescue": rescue,
+}

@@ -1,4 +1,5 @@
 """The part of the scenario `planted` that breaks the checks of mistakes."""
+
 import os
 
 from harness import wire
@@ -24,6 +25,7 @@ def plant(run):
             if ledger.acked:
                 return True
         return False
+
     cluster.run("topic", "create", canaries.TOPIC, "--partitions", 1)
     until(True, write)
     ledger.acked[b"unwritten"] = canaries.Canary(canaries.TOPIC, 0, 9)

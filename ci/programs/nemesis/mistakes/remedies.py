@@ -1,6 +1,7 @@
 """The operator after a mistake. A node that ends is started again, as systemd does. If it ends once more, the operator
 follows its last words, and knows nothing else.
 """
+
 import contextlib
 import re
 import time
@@ -70,12 +71,18 @@ class Operator:
 
     def expect_remedy(self, node, remedy):
         if node.process.returncode not in REFUSALS or not re.search(remedy, node.reason()):
-            self.history.note("remedies", f"node {node.id} ends with {node.process.returncode}, and without `{remedy}`: {node.reason()}",
-                              time.monotonic())
+            self.history.note(
+                "remedies",
+                f"node {node.id} ends with {node.process.returncode}, and without `{remedy}`: {node.reason()}",
+                time.monotonic(),
+            )
 
     def retire_clone(self):
         """Waits until the clone or its original has ended. A clone may take the place of an original that is away."""
-        if until(False, lambda: self.clone.runs() and self.node.runs(), ENDED_WITHIN_S, LOOK_S) or not self.clone.runs():
+        if (
+            until(False, lambda: self.clone.runs() and self.node.runs(), ENDED_WITHIN_S, LOOK_S)
+            or not self.clone.runs()
+        ):
             self.expect_refusal(self.clone, CLONE_REMEDIES, within_s=0)
         self.clone.discard()
         self.clone = None

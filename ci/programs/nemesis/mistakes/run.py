@@ -1,4 +1,5 @@
 """A run in which each round has a mistake of an operator, and up to two other faults."""
+
 import glob
 import os
 import random
@@ -70,7 +71,9 @@ class Run(overlaps.Run):
         self.cluster.let_leave(node)
         self.cluster.order("remove", node.id, "--no-wait")
         if self.outlast(lambda: self.cluster.strangers() or node.runs()):
-            raise RuntimeError(f"node {node.id} has not left: {self.cluster.nodes[0].complaint(run.STATUS_S_MAX) or self.cluster.moving()}")
+            raise RuntimeError(
+                f"node {node.id} has not left: {self.cluster.nodes[0].complaint(run.STATUS_S_MAX) or self.cluster.moving()}"
+            )
         return True
 
     def strike(self, number, names, chance, has_moves):

@@ -2,6 +2,7 @@
 
 The tables of members and topics stay as they are: only live clients fill them, and the load needs new entries in them.
 """
+
 import collections
 import contextlib
 import itertools
@@ -41,7 +42,10 @@ class Aging:
         self.cluster.wait_until_whole()
         self.cluster.wait_for_preferred_leaders()
         self.register(transactional_ids, lambda connection, names: connection.init_producers(names))
-        self.register(groups, lambda connection, names: commit(connection, {name: groups[name] for name in names}, load.PARTITIONS, ""))
+        self.register(
+            groups,
+            lambda connection, names: commit(connection, {name: groups[name] for name in names}, load.PARTITIONS, ""),
+        )
         self.fill_settings()
 
         # Each entry has three copies. The surplus is for the nodes with less than their share of the partitions.
@@ -53,8 +57,10 @@ class Aging:
         counts = [producer_count(node) for node in self.cluster.nodes]
         if max(counts) < NODE_PRODUCERS:
             self.history.note("coverage", f"the nodes have only {counts} of {NODE_PRODUCERS} producers")
-        print(f"aged: the nodes have {counts} producers, {list(map(len, self.sessions.values()))} fetch sessions "
-              f"and {list(map(len, self.share_sessions.values()))} share sessions")
+        print(
+            f"aged: the nodes have {counts} producers, {list(map(len, self.sessions.values()))} fetch sessions "
+            f"and {list(map(len, self.share_sessions.values()))} share sessions"
+        )
 
     def top_up(self):
         """Takes the room that new nodes, restarts and evictions have made."""
@@ -78,7 +84,9 @@ class Aging:
 
     def fill_share_sessions(self, node, topic_id):
         """Opens share sessions up to the limit. They use the memory of members, so half of them must leave again."""
-        fields = queues.share_fields("idle", "idle", queues.OPENING, topic_id, dict.fromkeys(range(PARTITIONS), ())) | {"MaxWaitMs": 0}
+        fields = queues.share_fields("idle", "idle", queues.OPENING, topic_id, dict.fromkeys(range(PARTITIONS), ())) | {
+            "MaxWaitMs": 0
+        }
         connections = self.share_sessions[node]
         for _ in range(FILL_TURNS_MAX):
             connections.append(wire.Client(node.bootstrap))
@@ -96,21 +104,27 @@ class Aging:
         def attempt():
             for node in self.cluster.nodes:
                 with wire.Client(node.bootstrap) as connection:
-                    waiting[:] = [name for name, response in zip(waiting, send(connection, waiting)) if schemas.errors(response)]
+                    waiting[:] = [
+                        name for name, response in zip(waiting, send(connection, waiting)) if schemas.errors(response)
+                    ]
             return waiting
+
         if until([], attempt):
             raise RuntimeError(f"no coordinator accepts {waiting[0]}")
 
     def fill_node(self, node, producers, turns_max, within_s):
         """Returns the names of the tables that have not refused an entry of each size."""
+
         def fills(add, sizes):
             return all(any(add(size) for _ in range(turns_max)) for size in sizes)
 
         with wire.Client(node.bootstrap, within_s) as connection:
             add_producers(node, connection, producers)
-            are_full = {"transactional ids": fills(lambda size: self.add_ids(connection, size), ID_BYTES),
-                        "groups": fills(lambda size: self.add_groups(connection, size), GROUP_OFFSETS),
-                        "fetch sessions": fills(lambda size: self.add_sessions(node, size, within_s), SESSION_PARTITIONS)}
+            are_full = {
+                "transactional ids": fills(lambda size: self.add_ids(connection, size), ID_BYTES),
+                "groups": fills(lambda size: self.add_groups(connection, size), GROUP_OFFSETS),
+                "fetch sessions": fills(lambda size: self.add_sessions(node, size, within_s), SESSION_PARTITIONS),
+            }
         return [table for table, is_full in are_full.items() if not is_full]
 
     def names(self):
@@ -119,7 +133,9 @@ class Aging:
 
     def add_ids(self, connection, size):
         """Returns whether the table is full. So do the next two methods."""
-        return COORDINATOR_NOT_AVAILABLE in schemas.errors(connection.init_producers([name.rjust(size, "x") for name in self.names()]))
+        return COORDINATOR_NOT_AVAILABLE in schemas.errors(
+            connection.init_producers([name.rjust(size, "x") for name in self.names()])
+        )
 
     def add_groups(self, connection, offsets):
         # Share groups are in the same table.
@@ -128,7 +144,9 @@ class Aging:
 
     def add_sessions(self, node, partitions, within_s):
         # Each shard has a table, and the node chooses the shard of a connection.
-        opened = [connection for _ in range(2 * node.shards) if (connection := open_session(node, partitions, within_s))]
+        opened = [
+            connection for _ in range(2 * node.shards) if (connection := open_session(node, partitions, within_s))
+        ]
         self.sessions[node] += opened
         return not opened
 
@@ -140,15 +158,21 @@ def add_producers(node, connection, count):
     for producer in connection.init_producers([None] * count):
         batch = wire.batch(b"job", timestamp=int(time.time() * 1000), producer=(producer["ProducerId"], 0, 0))
         rows = [{"Index": index, "Records": batch} for index in led]
-        requests.append({"Acks": -1, "TimeoutMs": wire.WITHIN_MS, "TopicData": [{"Name": TOPIC, "PartitionData": rows}]})
+        requests.append(
+            {"Acks": -1, "TimeoutMs": wire.WITHIN_MS, "TopicData": [{"Name": TOPIC, "PartitionData": rows}]}
+        )
     for start in range(0, count, TURN_REQUESTS):
-        connection.pipeline("Produce", 3, requests[start:start + TURN_REQUESTS])
+        connection.pipeline("Produce", 3, requests[start : start + TURN_REQUESTS])
 
 
 def commit(connection, groups, partitions, note):
     """Commits offset 0 for the first partitions of each group's topic. Returns the responses."""
     rows = [{"PartitionIndex": index, "CommittedMetadata": note} for index in range(partitions)]
-    return connection.pipeline("OffsetCommit", 7, [{"GroupId": group, "Topics": [{"Name": topic, "Partitions": rows}]} for group, topic in groups.items()])
+    return connection.pipeline(
+        "OffsetCommit",
+        7,
+        [{"GroupId": group, "Topics": [{"Name": topic, "Partitions": rows}]} for group, topic in groups.items()],
+    )
 
 
 def configure(connection, groups, settings):
@@ -160,7 +184,9 @@ def open_session(node, partitions, within_s):
     """Returns a connection with a fetch session, or None. A session also keeps partitions that do not exist."""
     connection = wire.Client(node.bootstrap, within_s)
     rows = [{"Partition": PARTITIONS + index} for index in range(partitions)]
-    if connection.request("Fetch", 7, ReplicaId=-1, SessionEpoch=0, Topics=[{"Topic": TOPIC, "Partitions": rows}])["SessionId"]:
+    if connection.request("Fetch", 7, ReplicaId=-1, SessionEpoch=0, Topics=[{"Topic": TOPIC, "Partitions": rows}])[
+        "SessionId"
+    ]:
         return connection
     connection.socket.close()
     return None

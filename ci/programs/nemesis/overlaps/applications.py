@@ -1,4 +1,5 @@
 """Stock clients that behave as applications do: they read slowly, and abort a transaction when they are in trouble."""
+
 import time
 
 from programs.nemesis import load

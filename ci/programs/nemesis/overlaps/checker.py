@@ -1,4 +1,5 @@
 """The history of the slow consumers and the watchers, and the rules that judge it. Pure."""
+
 import collections
 import itertools
 from dataclasses import dataclass, field
@@ -34,25 +35,42 @@ class Observations:
     log: dict = lists()
 
     def violations(self):
-        rules = (self.wrong_reads, self.missing_ends, self.late_epochs, self.wrong_retries, self.forgotten_ids, self.coverage)
+        rules = (
+            self.wrong_reads,
+            self.missing_ends,
+            self.late_epochs,
+            self.wrong_retries,
+            self.forgotten_ids,
+            self.coverage,
+        )
         return [found for rule in rules for found in rule()]
 
     def readings(self):
         """Yields a name, the reads and the log, for each slow consumer and each of its partitions."""
         for client, (place, records) in itertools.product(self.reads, self.log.items()):
             if place[0] in self.topics:
-                yield f"the slow consumer of {client}, {name_of(place)}", [read for read in self.reads[client] if read.place == place], records
+                yield (
+                    f"the slow consumer of {client}, {name_of(place)}",
+                    [read for read in self.reads[client] if read.place == place],
+                    records,
+                )
 
     def wrong_reads(self):
         for name, reads, records in self.readings():
             stored, following = dict(records), dict(itertools.pairwise([None, *dict(records)]))
             for last, read in zip([None, *(read.offset for read in reads)], reads):
                 if stored.get(read.offset) != read.value:
-                    yield Violation("applications", f"{name}: gets {read.value} at offset {read.offset}, where the log has {stored.get(read.offset)}", read.at)
+                    yield Violation(
+                        "applications",
+                        f"{name}: gets {read.value} at offset {read.offset}, where the log has {stored.get(read.offset)}",
+                        read.at,
+                    )
                 elif last is not None and read.offset <= last:
                     yield Violation("applications", f"{name}: goes back from offset {last} to {read.offset}", read.at)
                 elif read.offset != following.get(last, read.offset):
-                    yield Violation("applications", f"{name}: skips the offsets {following[last]} to {read.offset - 1}", read.at)
+                    yield Violation(
+                        "applications", f"{name}: skips the offsets {following[last]} to {read.offset - 1}", read.at
+                    )
 
     def missing_ends(self):
         for name, reads, records in self.readings():
@@ -63,8 +81,12 @@ class Observations:
     def late_epochs(self):
         for fetch in self.fetches:
             if fetch.newest > fetch.named:
-                yield Violation("epochs", f"a fetch of {name_of(fetch.place)} names epoch {fetch.named}, and node {fetch.node} "
-                                          f"returns a batch of epoch {fetch.newest}", fetch.at)
+                yield Violation(
+                    "epochs",
+                    f"a fetch of {name_of(fetch.place)} names epoch {fetch.named}, and node {fetch.node} "
+                    f"returns a batch of epoch {fetch.newest}",
+                    fetch.at,
+                )
 
     def wrong_retries(self):
         offsets = collections.defaultdict(list)
@@ -79,7 +101,11 @@ class Observations:
             elif len(found) > 1:
                 yield Violation("retries", f"{name} is stored at the offsets {found}", one.at)
             elif not one.error and (not found or 0 <= one.offset != found[0]):
-                yield Violation("retries", f"{name} is acknowledged with offset {one.offset}, and is at {found or 'no offset'}", one.at)
+                yield Violation(
+                    "retries",
+                    f"{name} is acknowledged with offset {one.offset}, and is at {found or 'no offset'}",
+                    one.at,
+                )
 
     def forgotten_ids(self):
         for refusal in self.refusals:

@@ -1,4 +1,5 @@
 """Histories for the scenario `planted`: a correct one, and changes of it that each break a rule."""
+
 from programs.nemesis.history import Fault, History, Service
 from programs.nemesis.overlaps.checker import CHECKS, Fetch, Observations, Produced, Refusal
 from programs.nemesis.transactions.checker import Read
@@ -13,11 +14,20 @@ class Planted(Observations):
         self.records = [(0, "x"), (1, "y"), (2, "z")]
         self.seen = [Read(PLACE, *record, 1) for record in self.records]
         produced = [Produced(PLACE, "x", *response, 1) for response in ((6, -1), (0, 0), (0, 0), (0, -1))]
-        super().__init__({"a": self.seen}, ["in"], [Fetch(PLACE, 1, 3, 2, 1), Fetch(PLACE, 1, 3, 3, 2)], produced, [Refusal("t", 16, 1)],
-                         {PLACE: self.records})
+        super().__init__(
+            {"a": self.seen},
+            ["in"],
+            [Fetch(PLACE, 1, 3, 2, 1), Fetch(PLACE, 1, 3, 3, 2)],
+            produced,
+            [Refusal("t", 16, 1)],
+            {PLACE: self.records},
+        )
 
         self.served = [5, 10, 15, 19, 41, 45]
-        faults = [Fault("", [1], began=10, healed=40, has_moves=True), Fault("", [2], began=20, healed=40, has_moves=True, overlaps=True)]
+        faults = [
+            Fault("", [1], began=10, healed=40, has_moves=True),
+            Fault("", [2], began=20, healed=40, has_moves=True, overlaps=True),
+        ]
         self.history = History(faults, {"t": Service([1, 2, 3], 0, served=self.served, refusals=[(12, 15)])})
 
     def violations(self):
@@ -42,7 +52,12 @@ FAULTS = [
     ("retries", "a batch gets the offset of another", "offset 0, and is at [1]", respond("y", 0, 0)),
     ("retries", "a batch in sequence is out of order", "error 45", respond("w", 45, -1)),
     ("live ids", "an id is evicted", "forgotten t", lambda one: one.refusals.append(Refusal("t", 49, 2))),
-    ("progress", "a coordinator refuses during the first of two faults", "9.0 s, error 15", lambda one: one.served.remove(15)),
+    (
+        "progress",
+        "a coordinator refuses during the first of two faults",
+        "9.0 s, error 15",
+        lambda one: one.served.remove(15),
+    ),
     ("progress", "a stall follows two faults", "9.0 s", lambda one: one.served.remove(45)),
     ("coverage", "no epoch is watched", "no fetch", lambda one: one.fetches.clear()),
     ("coverage", "no batch is repeated", "no repeated", lambda one: one.produced.clear()),
@@ -55,5 +70,9 @@ def verdicts():
     for check, fault, words, plant in FAULTS:
         plant(history := Planted())
         texts = [found.text for found in history.violations() if found.check == check]
-        yield f"{check}: {fault}", "caught", "" if any(words in text for text in texts) else f"not caught; the check has found {texts[:3]}"
+        yield (
+            f"{check}: {fault}",
+            "caught",
+            "" if any(words in text for text in texts) else f"not caught; the check has found {texts[:3]}",
+        )
     yield "each check of overlaps", "has a planted fault", ", ".join(sorted({*CHECKS} - {row[0] for row in FAULTS}))

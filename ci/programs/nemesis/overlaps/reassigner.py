@@ -1,4 +1,5 @@
 """An operator who moves partitions again and again, without a look at the faults or at the earlier moves."""
+
 import concurrent.futures
 import contextlib
 import threading

@@ -1,4 +1,5 @@
 """A run in which faults overlap each other and the actions of an operator."""
+
 import contextlib
 import random
 import threading
@@ -48,17 +49,29 @@ class Run(transactions.Run):
         topics = applications.TOPICS | watchers.TOPICS
         # The example cannot log in.
         if not logins.current():
-            self.streams.append(Stream(hosts.Client(transactors.NATIVE, [stream], directory, cluster.native), load.PARTITIONS, directory, BUSY_TURN_MS))
+            self.streams.append(
+                Stream(
+                    hosts.Client(transactors.NATIVE, [stream], directory, cluster.native),
+                    load.PARTITIONS,
+                    directory,
+                    BUSY_TURN_MS,
+                )
+            )
             topics[transactors.NATIVE] = load.COMMON
         self.own_topics |= topics
         self.topics += topics
 
         # The operator moves the topics that the slow consumers read.
-        self.moving_topics, stock = [*(one.name for one in self.streams), watchers.RETRIES], transactors.stock(installed)
+        self.moving_topics, stock = (
+            [*(one.name for one in self.streams), watchers.RETRIES],
+            transactors.stock(installed),
+        )
         self.observations = checker.Observations({client: [] for client in stock}, self.moving_topics)
         self.probes = watchers.Watchers(cluster, self.history, self.ledger, self.observations)
-        self.slow_consumers = [applications.SlowConsumer(client, [*command, cluster.bootstrap, "lag", *self.moving_topics], self)
-                               for client, command in stock.items()]
+        self.slow_consumers = [
+            applications.SlowConsumer(client, [*command, cluster.bootstrap, "lag", *self.moving_topics], self)
+            for client, command in stock.items()
+        ]
 
     def factor_of(self, topic):
         return 3
@@ -71,8 +84,11 @@ class Run(transactions.Run):
     def create_topics(self):
         super().create_topics()
         if self.aging:
-            ids = [*watchers.TRANSACTIONAL_IDS, *(client.name for client in [*self.producers, *self.loops]),
-                   *(producer.abandoned_id(number) for producer in self.producers for number in range(ABANDONED_IDS))]
+            ids = [
+                *watchers.TRANSACTIONAL_IDS,
+                *(client.name for client in [*self.producers, *self.loops]),
+                *(producer.abandoned_id(number) for producer in self.producers for number in range(ABANDONED_IDS)),
+            ]
             groups = dict.fromkeys(probes.GROUPS, probes.TOPIC) | dict.fromkeys(load.GROUPS, load.LIBRDKAFKA)
             self.aging.fill(ids, groups | {loop.group: clients.PLAIN for loop in self.loops})
 
@@ -85,7 +101,9 @@ class Run(transactions.Run):
             for topic in self.moving_topics:
                 with self.judging_anyway():
                     self.observations.log.update(self.log_of(topic))
-            until([], lambda: list(self.observations.missing_ends()), transactions.CAUGHT_UP_WITHIN_S, transactions.LOOK_S)
+            until(
+                [], lambda: list(self.observations.missing_ends()), transactions.CAUGHT_UP_WITHIN_S, transactions.LOOK_S
+            )
 
     def more_load(self):
         for consumer in self.slow_consumers:
@@ -97,7 +115,11 @@ class Run(transactions.Run):
         chance, chosen = random.Random(f"{self.seed} rounds"), [next(kinds)]
         for kind in kinds:
             together = [*chosen, kind]
-            if len(together) > chance.choice(ROUND_FAULTS) or SOLITARY & {*together} or sum(one in DESTRUCTIVE for one in together) > 1:
+            if (
+                len(together) > chance.choice(ROUND_FAULTS)
+                or SOLITARY & {*together}
+                or sum(one in DESTRUCTIVE for one in together) > 1
+            ):
                 yield chosen
                 together = [kind]
             chosen = together
@@ -148,11 +170,18 @@ class Run(transactions.Run):
 
     def make_room(self, kind, held, chance):
         """Ends faults until another one of this kind finds a node. Spares the nodes that the remaining faults have."""
+
         def taken():
-            return self.reserved | {node for fault, _ in held for node in (fault.nodes if fault.kind == kind else fault.absent)}
+            return self.reserved | {
+                node for fault, _ in held for node in (fault.nodes if fault.kind == kind else fault.absent)
+            }
 
         # SIGKILL does not end a node whose disk is frozen.
-        while held and (kind == "kill-all" or len(held) == FAULTS_AT_A_TIME_MAX or all(node.id in taken() for node in self.cluster.nodes)):
+        while held and (
+            kind == "kill-all"
+            or len(held) == FAULTS_AT_A_TIME_MAX
+            or all(node.id in taken() for node in self.cluster.nodes)
+        ):
             self.end(*held.pop(chance.randrange(len(held))))
 
         # Some faults need the process or the admin port of their node.

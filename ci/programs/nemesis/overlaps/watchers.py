@@ -1,4 +1,5 @@
 """Probes for the wrong responses that harm a stock client only with bad luck. Each has a thread for each node."""
+
 import collections
 import contextlib
 import struct
@@ -51,7 +52,9 @@ class Watchers(stable.Probes):
     def __enter__(self):
         replicas = self.cluster.replicas_of(STATE_TOPIC)
         for name in TRANSACTIONAL_IDS:
-            self.history.services[f"transactional id {name}"] = Service(replicas[probes.partition_of(name)], time.monotonic())
+            self.history.services[f"transactional id {name}"] = Service(
+                replicas[probes.partition_of(name)], time.monotonic()
+            )
         return super().__enter__()
 
     def watch(self, node):
@@ -74,11 +77,29 @@ class Watchers(stable.Probes):
 
     def fetch(self, node, connection):
         """Fetches the moving partitions of a node with their leader epochs. The fetch waits for its whole time."""
-        epochs = {place: row["LeaderEpoch"] for place, row in connection.describe(self.observations.topics).items() if row["LeaderId"] == node.id}
-        topics = [{"Topic": topic, "Partitions": [{"Partition": index, "CurrentLeaderEpoch": epochs[topic, index], "PartitionMaxBytes": FETCH_BYTES,
-                                                   "FetchOffset": self.positions[topic, index]} for index in indexes]}
-                  for topic, indexes in by_topic(epochs).items()]
-        response = connection.request("Fetch", 11, ReplicaId=-1, MaxWaitMs=FETCH_WAIT_MS, MinBytes=FETCH_BYTES, Topics=topics)
+        epochs = {
+            place: row["LeaderEpoch"]
+            for place, row in connection.describe(self.observations.topics).items()
+            if row["LeaderId"] == node.id
+        }
+        topics = [
+            {
+                "Topic": topic,
+                "Partitions": [
+                    {
+                        "Partition": index,
+                        "CurrentLeaderEpoch": epochs[topic, index],
+                        "PartitionMaxBytes": FETCH_BYTES,
+                        "FetchOffset": self.positions[topic, index],
+                    }
+                    for index in indexes
+                ],
+            }
+            for topic, indexes in by_topic(epochs).items()
+        ]
+        response = connection.request(
+            "Fetch", 11, ReplicaId=-1, MaxWaitMs=FETCH_WAIT_MS, MinBytes=FETCH_BYTES, Topics=topics
+        )
 
         for topic in response["Responses"]:
             for row in topic["Partitions"]:
@@ -96,7 +117,11 @@ class Watchers(stable.Probes):
             with self.locks[place]:
                 producers = self.producers[place]
                 producers[1:] = [job for job in producers[1:] if job.acked < JOB_BATCHES]
-                producers += [Producer(new["ProducerId"]) for new in connection.init_producers([None] * (2 - len(producers))) if not new["ErrorCode"]]
+                producers += [
+                    Producer(new["ProducerId"])
+                    for new in connection.init_producers([None] * (2 - len(producers)))
+                    if not new["ErrorCode"]
+                ]
                 for producer in producers:
                     if producer.acked:
                         self.send(connection, place, producer, producer.acked - 1)
@@ -133,7 +158,16 @@ class Watchers(stable.Probes):
             [response] = connection.init_producers([name])
             if response["ErrorCode"]:
                 return response["ErrorCode"]
-            identity = self.identities[name] = {"TransactionalId": name, "ProducerId": response["ProducerId"], "ProducerEpoch": response["ProducerEpoch"]}
+            identity = self.identities[name] = {
+                "TransactionalId": name,
+                "ProducerId": response["ProducerId"],
+                "ProducerEpoch": response["ProducerEpoch"],
+            }
 
-        added = {f"V3AndBelow{field}": value for field, value in {**identity, "Topics": [{"Name": MARKERS, "Partitions": [0]}]}.items()}
-        return error_of(connection.request("AddPartitionsToTxn", 2, **added)) or error_of(connection.request("EndTxn", 2, **identity, Committed=True))
+        added = {
+            f"V3AndBelow{field}": value
+            for field, value in {**identity, "Topics": [{"Name": MARKERS, "Partitions": [0]}]}.items()
+        }
+        return error_of(connection.request("AddPartitionsToTxn", 2, **added)) or error_of(
+            connection.request("EndTxn", 2, **identity, Committed=True)
+        )

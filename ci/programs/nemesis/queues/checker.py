@@ -2,6 +2,7 @@
 
 A response may be late. So a delivery counts as later than an event only if its request was sent after that event.
 """
+
 import collections
 import math
 from dataclasses import dataclass, field
@@ -51,7 +52,12 @@ class Ledger:
     stuck_at: dict = field(default_factory=dict)
 
     def violations(self):
-        found = [*self.lost_jobs(), *self.unstarted_jobs(), *self.repeated_jobs(), *(self.wrong_order() if self.is_ordered else ())]
+        found = [
+            *self.lost_jobs(),
+            *self.unstarted_jobs(),
+            *self.repeated_jobs(),
+            *(self.wrong_order() if self.is_ordered else ()),
+        ]
         return [one._replace(text=f"queue {self.group}: {one.text}") for one in found]
 
     def lost_jobs(self):
@@ -78,7 +84,9 @@ class Ledger:
         finished = self.first("confirmed", ACCEPT, REJECT)
         for one in self.reliable_deliveries():
             if (late_s := one.requested - finished.get(one.job, math.inf)) > 0:
-                yield Violation("finished jobs", f"{one.worker} gets {one.job} again, {late_s:.3f} s after its end", one.requested)
+                yield Violation(
+                    "finished jobs", f"{one.worker} gets {one.job} again, {late_s:.3f} s after its end", one.requested
+                )
 
     def wrong_order(self):
         ended, earlier = self.first("sent", ACCEPT, REJECT), {}
@@ -111,4 +119,8 @@ class Ledger:
         return times
 
     def reliable_deliveries(self):
-        return [one for one in self.deliveries if not any(start < one.received and one.requested < end for start, end in self.deceptions)]
+        return [
+            one
+            for one in self.deliveries
+            if not any(start < one.received and one.requested < end for start, end in self.deceptions)
+        ]

@@ -1,4 +1,5 @@
 """The threads that add jobs and work on them. Each node has a producer, and a worker of each group."""
+
 import concurrent.futures
 import contextlib
 import functools
@@ -21,11 +22,23 @@ from programs.nemesis.queues.workers import LibrdkafkaWorker, WireWorker
 TOPIC, DEAD_LETTERS = "queue", "dlq.queue"
 TOPICS = {TOPIC: load.COMMON, DEAD_LETTERS: {**load.COMMON, "errors.deadletterqueue.group.enable": "true"}}
 # With these settings no job uses up its attempts, so only a rejection explains a dead letter.
-SETTINGS = {"share.record.lock.duration.ms": "3000", "share.delivery.count.limit": "100", "errors.deadletterqueue.topic.name": DEAD_LETTERS}
+SETTINGS = {
+    "share.record.lock.duration.ms": "3000",
+    "share.delivery.count.limit": "100",
+    "errors.deadletterqueue.topic.name": DEAD_LETTERS,
+}
 ORDERED, POISONED = "by-key", "poisoned"
 POISONED_ATTEMPTS = 4
-GROUPS = {"any-order": SETTINGS, POISONED: {**SETTINGS, ATTEMPTS: str(POISONED_ATTEMPTS)},
-          ORDERED: {**SETTINGS, "ouzel.share.order": "key", "ouzel.share.retry.backoff.ms": "100", "ouzel.share.retry.backoff.max.ms": "800"}}
+GROUPS = {
+    "any-order": SETTINGS,
+    POISONED: {**SETTINGS, ATTEMPTS: str(POISONED_ATTEMPTS)},
+    ORDERED: {
+        **SETTINGS,
+        "ouzel.share.order": "key",
+        "ouzel.share.retry.backoff.ms": "100",
+        "ouzel.share.retry.backoff.max.ms": "800",
+    },
+}
 KEYS, BATCH_JOBS = 16, 3
 VERDICTS = [ACCEPT] * 17 + [RELEASE] * 2 + [REJECT]
 # The share of the deliveries after which the worker dies, and the longest time for which it works.
@@ -65,7 +78,14 @@ class Queues:
                 client.change("IncrementalAlterConfigs", 1, **settings_fields(group, settings))
 
         for group in GROUPS:
-            if not until(True, lambda: bool(ask_coordinator(self.cluster, "AlterShareGroupOffsets", **beginning_of(group, TOPIC, load.PARTITIONS)))):
+            if not until(
+                True,
+                lambda: bool(
+                    ask_coordinator(
+                        self.cluster, "AlterShareGroupOffsets", **beginning_of(group, TOPIC, load.PARTITIONS)
+                    )
+                ),
+            ):
                 raise RuntimeError(f"no coordinator creates the share group {group}")
 
     @contextlib.contextmanager
@@ -86,7 +106,9 @@ class Queues:
     def expect_progress(self):
         """Waits for a confirmed acknowledgement in each share partition. A later restart would hide one that is stuck."""
         began, places = time.monotonic(), list(itertools.product(GROUPS, range(load.PARTITIONS)))
-        for group, index in until([], lambda: [place for place in places if self.served.get(place, 0) < began], WITHIN_S):
+        for group, index in until(
+            [], lambda: [place for place in places if self.served.get(place, 0) < began], WITHIN_S
+        ):
             self.history.note("queues", f"queue {group} confirms nothing in partition {index} for {WITHIN_S} s", began)
 
     def judge(self):
@@ -97,20 +119,32 @@ class Queues:
 
         for ledger in self.ledgers:
             ledger.log = log
-            ledger.stuck_at = {index: start for index, (start, lag) in enumerate(progress(self.cluster, ledger.group)) if lag > 0}
+            ledger.stuck_at = {
+                index: start for index, (start, lag) in enumerate(progress(self.cluster, ledger.group)) if lag > 0
+            }
             own = [one for one in letters if one["__dlq.errors.group"].decode() == ledger.group]
             ledger.dead = set(map(place_of, own))
             if ledger.group == POISONED:
-                ledger.exhausted = {place_of(one) for one in own if int(one["__dlq.errors.delivery.count"]) >= POISONED_ATTEMPTS}
-            ledger.deceptions = [(fault.began, fault.held + DECEIVED_S) for fault in self.history.faults if fault.has_resets]
+                ledger.exhausted = {
+                    place_of(one) for one in own if int(one["__dlq.errors.delivery.count"]) >= POISONED_ATTEMPTS
+                }
+            ledger.deceptions = [
+                (fault.began, fault.held + DECEIVED_S) for fault in self.history.faults if fault.has_resets
+            ]
             self.history.noted += ledger.violations()
 
-            by_librdkafka = sum(one.worker == LibrdkafkaWorker.name and one.confirmed < time.monotonic() for one in ledger.deliveries)
+            by_librdkafka = sum(
+                one.worker == LibrdkafkaWorker.name and one.confirmed < time.monotonic() for one in ledger.deliveries
+            )
             unstarted_count = sum(not one.is_started for one in ledger.deliveries)
-            print(f"queue {ledger.group}: {len(log)} jobs, {len(ledger.deliveries)} deliveries ({unstarted_count} not started), "
-                  f"{len(ledger.dead)} dead letters ({len(ledger.exhausted)} exhausted); librdkafka has {by_librdkafka} confirmations")
+            print(
+                f"queue {ledger.group}: {len(log)} jobs, {len(ledger.deliveries)} deliveries ({unstarted_count} not started), "
+                f"{len(ledger.dead)} dead letters ({len(ledger.exhausted)} exhausted); librdkafka has {by_librdkafka} confirmations"
+            )
             if not by_librdkafka or not ledger.dead or len(ledger.deliveries) <= len(log):
-                self.history.note("queues", f"queue {ledger.group} lacks a confirmation to librdkafka, a dead letter or a retry")
+                self.history.note(
+                    "queues", f"queue {ledger.group} lacks a confirmation to librdkafka, a dead letter or a retry"
+                )
 
     def restore_faults(self, cluster, backup):
         """Adds jobs to a restored cluster, and empties its queues. Yields the texts of violations."""
@@ -125,11 +159,15 @@ class Queues:
         for ledger in (ledger for ledger in self.ledgers if ledger.group != POISONED):
             delivered = set()
             with WireWorker(node, ledger.group, topic_id) as worker:
+
                 def accept_some():
                     requested, jobs = worker.take()
                     delivered.update(jobs)
-                    worker.acknowledge([Delivery(job, worker.name, requested, time.monotonic(), ACCEPT) for job in jobs])
+                    worker.acknowledge(
+                        [Delivery(job, worker.name, requested, time.monotonic(), ACCEPT) for job in jobs]
+                    )
                     return backlog(cluster, ledger.group)
+
                 if reason := until(None, accept_some, WITHIN_S, 0):
                     yield reason
             yield from ledger.restore_faults(backup, log, delivered)
@@ -137,18 +175,33 @@ class Queues:
     def supervise(self):
         """Starts the threads, also those of the nodes that join. Returns after their end."""
         command = [*transactors.librdkafka(self.run.installed), self.cluster.bootstrap, "work"]
-        threads = [self.start(self.ending, functools.partial(self.work, ledger), LibrdkafkaWorker, [*command, ledger.group, TOPIC],
-                              os.path.join(self.run.directory, f"worker-{ledger.group}.log")) for ledger in self.ledgers]
+        threads = [
+            self.start(
+                self.ending,
+                functools.partial(self.work, ledger),
+                LibrdkafkaWorker,
+                [*command, ledger.group, TOPIC],
+                os.path.join(self.run.directory, f"worker-{ledger.group}.log"),
+            )
+            for ledger in self.ledgers
+        ]
         while not self.draining.wait(LOOK_S):
             for node in self.cluster.others(*self.producers):
-                self.producers[node] = self.start(self.draining, self.produce, wire.Client, node.bootstrap, probes.RESPONSE_S_MAX)
-                threads += [self.start(self.ending, functools.partial(self.work, ledger), WireWorker, node, ledger.group, self.topic_id)
-                            for ledger in self.ledgers]
+                self.producers[node] = self.start(
+                    self.draining, self.produce, wire.Client, node.bootstrap, probes.RESPONSE_S_MAX
+                )
+                threads += [
+                    self.start(
+                        self.ending, functools.partial(self.work, ledger), WireWorker, node, ledger.group, self.topic_id
+                    )
+                    for ledger in self.ledgers
+                ]
         for thread in threads:
             thread.join()
 
     def start(self, ending, turn, kind, *arguments):
         """Starts a thread that calls `turn` with a client. After an OSError, the thread makes a new client."""
+
         def repeat():
             try:
                 while not ending.wait(TURN_S):
@@ -157,6 +210,7 @@ class Queues:
                             turn(client)
             except Exception as error:
                 self.history.note("failed", f"a client of the queues: {error!r}", time.monotonic())
+
         thread = threading.Thread(target=repeat, daemon=True)
         thread.start()
         return thread
@@ -168,13 +222,22 @@ class Queues:
         """Offers a batch to each partition. Returns the acknowledged jobs."""
         pairs = [(f"k{self.chance.randrange(KEYS)}", str(next(self.numbers))) for _ in range(BATCH_JOBS)]
         results = client.produce_to_each(TOPIC, range(load.PARTITIONS), records.build(pairs))
-        return [Job(index, offset, *pair) for index, error, first in results if not error for offset, pair in enumerate(pairs, first)]
+        return [
+            Job(index, offset, *pair)
+            for index, error, first in results
+            if not error
+            for offset, pair in enumerate(pairs, first)
+        ]
 
     def work(self, ledger, worker):
         """Takes jobs and acknowledges them, until a fetch has none."""
         while not self.ending.is_set():
             requested, jobs = worker.take()
-            if not (deliveries := [Delivery(job, worker.name, requested, time.monotonic(), is_started=False) for job in jobs]):
+            if not (
+                deliveries := [
+                    Delivery(job, worker.name, requested, time.monotonic(), is_started=False) for job in jobs
+                ]
+            ):
                 return
             ledger.deliveries.extend(deliveries)
 
@@ -222,7 +285,10 @@ class Queues:
 
 def beginning_of(group, topic, partitions):
     """Returns the AlterShareGroupOffsets that lets a group begin at offset 0 of the first partitions."""
-    return {"GroupId": group, "Topics": [{"TopicName": topic, "Partitions": [{"PartitionIndex": index} for index in range(partitions)]}]}
+    return {
+        "GroupId": group,
+        "Topics": [{"TopicName": topic, "Partitions": [{"PartitionIndex": index} for index in range(partitions)]}],
+    }
 
 
 def progress(cluster, group):
@@ -235,7 +301,11 @@ def progress(cluster, group):
 def backlog(cluster, group):
     """Returns a description of a group's unfinished jobs, or None if it has none."""
     found = progress(cluster, group)
-    return None if [lag for _, lag in found] == [0] * load.PARTITIONS else f"queue {group} has the start offsets and lags {found}"
+    return (
+        None
+        if [lag for _, lag in found] == [0] * load.PARTITIONS
+        else f"queue {group} has the start offsets and lags {found}"
+    )
 
 
 def ask_coordinator(cluster, api, version=0, **fields):
@@ -257,4 +327,8 @@ def place_of(headers):
 
 
 def jobs_of(reader):
-    return [Job(index, one.offset(), one.key().decode(), one.value().decode()) for index, found in reader.messages(TOPIC).items() for one in found]
+    return [
+        Job(index, one.offset(), one.key().decode(), one.value().decode())
+        for index, found in reader.messages(TOPIC).items()
+        for one in found
+    ]

@@ -1,9 +1,10 @@
 """The workers of a queue. Each is a context, whose end is the death of the worker. A worker that cannot go on raises OSError.
 
-  take()                    returns a time before the request, and the jobs that the worker has locked
-  acknowledge(deliveries)   sends their verdicts, and returns partition -> error code; an unknown outcome has no entry
-  leave()                   closes the session in an orderly way, which returns the jobs that are still locked
+take()                    returns a time before the request, and the jobs that the worker has locked
+acknowledge(deliveries)   sends their verdicts, and returns partition -> error code; an unknown outcome has no entry
+leave()                   closes the session in an orderly way, which returns the jobs that are still locked
 """
+
 import itertools
 import json
 import time
@@ -28,14 +29,21 @@ class WireWorker(wire.Client):
     def take(self):
         requested, jobs = time.monotonic(), []
         for row in self.in_session("ShareFetch", dict.fromkeys(range(load.PARTITIONS), ())):
-            locked = {offset for one in row["AcquiredRecords"] for offset in range(one["FirstOffset"], one["LastOffset"] + 1)}
-            jobs += [Job(row["PartitionIndex"], record.offset, record.key.decode(), record.value.decode())
-                     for record in queues.records_of(row) if record.offset in locked]
+            locked = {
+                offset for one in row["AcquiredRecords"] for offset in range(one["FirstOffset"], one["LastOffset"] + 1)
+            }
+            jobs += [
+                Job(row["PartitionIndex"], record.offset, record.key.decode(), record.value.decode())
+                for record in queues.records_of(row)
+                if record.offset in locked
+            ]
         return requested, jobs
 
     def acknowledge(self, deliveries):
-        partitions = {index: [(one.job.offset, one.job.offset, one.verdict) for one in own]
-                      for index, own in itertools.groupby(deliveries, lambda one: one.job.partition)}
+        partitions = {
+            index: [(one.job.offset, one.job.offset, one.verdict) for one in own]
+            for index, own in itertools.groupby(deliveries, lambda one: one.job.partition)
+        }
         return {row["PartitionIndex"]: row["ErrorCode"] for row in self.in_session("ShareAcknowledge", partitions)}
 
     def leave(self):
@@ -44,7 +52,11 @@ class WireWorker(wire.Client):
 
     def in_session(self, api, partitions):
         """Sends the next request of the session. Returns the rows of the partitions."""
-        response = self.request(api, VERSION, **queues.share_fields(self.group, self.member_id, next(self.epochs), self.topic_id, partitions))
+        response = self.request(
+            api,
+            VERSION,
+            **queues.share_fields(self.group, self.member_id, next(self.epochs), self.topic_id, partitions),
+        )
         if response["ErrorCode"]:
             raise ConnectionError(f"{api} gets error {response['ErrorCode']}")
         return [row for topic in response["Responses"] for row in topic["Partitions"]]

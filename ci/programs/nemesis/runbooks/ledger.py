@@ -3,6 +3,7 @@
 The ledger of the harness takes a record's index for its offset. That does not hold here, because a producer may fail,
 and a restored cluster uses offsets again.
 """
+
 import collections
 
 VALUE_BYTES = 1000
@@ -52,7 +53,11 @@ class Ledger:
             last_numbers[producer] = number
 
     def matches(self, record):
-        return record.key in self.sent and record.value == digest(value_of(record.key)) and self.acked.get(record.key) in (None, record.offset)
+        return (
+            record.key in self.sent
+            and record.value == digest(value_of(record.key))
+            and self.acked.get(record.key) in (None, record.offset)
+        )
 
 
 def value_of(key):

@@ -1,4 +1,5 @@
 """The operator who follows the guides at the end of a run, and the checks after each procedure."""
+
 import concurrent.futures
 import os
 import random
@@ -106,7 +107,10 @@ class Operator:
 
     def consumer_faults(self, topic):
         try:
-            consumed = [records.Stored(one.offset(), one.key(), digest(one.value())) for one in self.run.reader.messages(topic)[0]]
+            consumed = [
+                records.Stored(one.offset(), one.key(), digest(one.value()))
+                for one in self.run.reader.messages(topic)[0]
+            ]
             yield from (f"{topic}, read by a consumer: {text}" for text in self.ledgers[topic].faults(consumed))
         except READ_ERRORS as error:
             yield f"{topic} cannot be read: {error}"
@@ -122,9 +126,12 @@ class Operator:
     def load_faults(self):
         """Repeats the checks of the main load's records. These take too long to follow every procedure."""
         run, ledgers = self.run, self.run.records.ledgers
-        found = [*records.bulk_faults(run.reader, ledgers[load.BULK]), *records.probe_faults(run.reader, run.probes.acked),
-                 *records.replica_faults(self.cluster, load.KEYS, ledgers[load.KEYS], run.read_copy, run.settled_within_s),
-                 *records.verify_faults(self.cluster.nodes[0], run.settled_within_s)]
+        found = [
+            *records.bulk_faults(run.reader, ledgers[load.BULK]),
+            *records.probe_faults(run.reader, run.probes.acked),
+            *records.replica_faults(self.cluster, load.KEYS, ledgers[load.KEYS], run.read_copy, run.settled_within_s),
+            *records.verify_faults(self.cluster.nodes[0], run.settled_within_s),
+        ]
         return [f"{check}: {text}" for check, text in found]
 
     def settle(self, suspect=None):
@@ -145,13 +152,16 @@ class Operator:
 
     def offset(self, topic, timestamp):
         """Returns the leader's answer to ListOffsets."""
-        topics = [{"Name": topic, "Partitions": [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": timestamp}]}]
+        topics = [
+            {"Name": topic, "Partitions": [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": timestamp}]}
+        ]
         rows = []
 
         def ask():
             with wire.Client(self.replicas_of(topic)[0].bootstrap) as client:
                 rows.append(wire.rows_of(client.request("ListOffsets", 8, ReplicaId=-1, Topics=topics))[topic, 0])
             return rows[-1]["ErrorCode"]
+
         if error := until(0, ask):
             raise RuntimeError(f"ListOffsets for {topic} fails with error {error}")
         return rows[-1]["Offset"]
@@ -167,7 +177,10 @@ class Operator:
 
         The fault `full` usually leaves such a follower behind, but a later move or a new disk may have replaced it.
         """
-        topic = min(ARCHIVES, key=lambda topic: (self.offset(topic, procedures.EARLIEST_LOCAL), not self.has_short_follower(topic)))
+        topic = min(
+            ARCHIVES,
+            key=lambda topic: (self.offset(topic, procedures.EARLIEST_LOCAL), not self.has_short_follower(topic)),
+        )
         if self.has_short_follower(topic):
             print(f"        a follower of {topic} has dropped records that its leader has on disk")
             return
@@ -181,6 +194,7 @@ class Operator:
             full_disk.fill(filler)
             self.writers.write(FIRST_RECORDS, [topic])
             return until(True, lambda: self.has_short_follower(topic), LOOK_S)
+
         try:
             until(True, has_dropped, FULL_S_MAX, 0)
         finally:

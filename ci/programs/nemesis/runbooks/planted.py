@@ -1,4 +1,5 @@
 """The part of the scenario `planted` that breaks each rule of the ledger, as a harmful procedure would."""
+
 from harness import wire
 from programs.nemesis import probes, records
 from programs.nemesis.runbooks.ledger import value_of
@@ -25,6 +26,12 @@ def plant(run):
     ledger.give_up_below(1)
     with wire.Client(operator.replicas_of(UNTIERED)[0].bootstrap) as client:
         client.delete_records(UNTIERED, [0], 2)
-        client.produce(UNTIERED, *((key, value_of(key)) for key in (second, first, first, b"unknown")), timestamp=probes.NO_TIMESTAMP)
-    run.read_copy = lambda node, *place: [record for record in records.copy_of(node, *place) if (node.id, record.offset) != (1, 5)]
+        client.produce(
+            UNTIERED,
+            *((key, value_of(key)) for key in (second, first, first, b"unknown")),
+            timestamp=probes.NO_TIMESTAMP,
+        )
+    run.read_copy = lambda node, *place: [
+        record for record in records.copy_of(node, *place) if (node.id, record.offset) != (1, 5)
+    ]
     operator.judge("planted")

@@ -4,6 +4,7 @@ healthy cluster, and tells the ledgers about any records that its guide gives up
 Where a guide has a block of commands, `Section` runs them as they are written, with our names in place of its examples.
 This module is also imported before the clients are installed, so it must not import the load.
 """
+
 import contextlib
 import glob
 import os
@@ -45,7 +46,9 @@ def upload_anew(operator, chance):
 
     for topic, settings in operator.tiered_topics.items():
         if operator.offset(topic, EARLIEST) == operator.offset(topic, EARLIEST_LOCAL):
-            shortest_first = sorted(operator.replicas_of(topic), key=lambda node: operator.local_log(node, topic)["bytes"])
+            shortest_first = sorted(
+                operator.replicas_of(topic), key=lambda node: operator.local_log(node, topic)["bytes"]
+            )
             switch_off(operator, topic)
             reassign(topic, shortest_first)
         alter(operator, topic, settings)
@@ -186,7 +189,9 @@ def recover(operator, chance):
     for node in lost:
         node.wipe()
 
-    heading, statuses = ("Recover from one node", (1, 0)) if len(survivors) == 1 else ("Recover from several nodes", (0, 1, 0))
+    heading, statuses = (
+        ("Recover from one node", (1, 0)) if len(survivors) == 1 else ("Recover from several nodes", (0, 1, 0))
+    )
     with Section(RECOVERY, heading) as steps:
         for status in statuses:
             line = steps.lines.pop(0)
@@ -198,9 +203,19 @@ def recover(operator, chance):
     remove_kept_directories(cluster)
 
 
-PROCEDURES = {"upload-anew": upload_anew, "tier-off": tier_off, "lower-factor": lower_factor, "lower-damaged": lower_damaged,
-              "lower-while-down": lower_while_down, "replace-disk": replace_disk, "remove-node": remove_node, "remove-kept": remove_kept,
-              "copy-over": copy_over, "restore-all": restore_all, "recover": recover}
+PROCEDURES = {
+    "upload-anew": upload_anew,
+    "tier-off": tier_off,
+    "lower-factor": lower_factor,
+    "lower-damaged": lower_damaged,
+    "lower-while-down": lower_while_down,
+    "replace-disk": replace_disk,
+    "remove-node": remove_node,
+    "remove-kept": remove_kept,
+    "copy-over": copy_over,
+    "restore-all": restore_all,
+    "recover": recover,
+}
 
 
 def possible(has_bucket):
@@ -223,13 +238,18 @@ def verify(operator, *topics):
 
 
 def alter(operator, topic, settings):
-    retry(lambda: operator.cluster.run("topic", "alter", topic, *(f"--config={name}={value}" for name, value in settings.items())))
+    retry(
+        lambda: operator.cluster.run(
+            "topic", "alter", topic, *(f"--config={name}={value}" for name, value in settings.items())
+        )
+    )
 
 
 def switch_off(operator, topic):
     """Switches tiering off. If the cluster refuses because a replica still needs the tier, returns the offset below which
     its error says to delete the records first.
     """
+
     def attempt():
         try:
             Section(TIERS, "Switch it off").run(operator.cluster.nodes[0], replaced={"orders": topic})
@@ -238,11 +258,14 @@ def switch_off(operator, topic):
                 raise
             print(f"        {topic} stays tiered, because a replica needs the bucket below offset {remedy[1]}")
             return int(remedy[1])
+
     return retry(attempt)
 
 
 def set_factor(operator, topic, factor):
-    Section(SCALING, "Change a replication factor").run(operator.cluster.nodes[0], replaced={"orders": topic, "factor 3": f"factor {factor}"})
+    Section(SCALING, "Change a replication factor").run(
+        operator.cluster.nodes[0], replaced={"orders": topic, "factor 3": f"factor {factor}"}
+    )
 
 
 def reassign(topic, nodes):
@@ -253,6 +276,7 @@ def reassign(topic, nodes):
 
 def raise_factors(operator, topics):
     """Waits until the topics have one replica, checks that replica, and then gives them three again."""
+
     def expect_factor(factor):
         if operator.run.outlast(lambda: any(len(operator.replicas_of(topic)) != factor for topic in topics)):
             raise RuntimeError(f"the replication factor does not become {factor}: {operator.cluster.moving()}")
@@ -304,7 +328,12 @@ def restore(nodes):
 
 
 def remove_kept_directories(cluster):
-    paths = [path for node in cluster.nodes for pattern in ("kept-*", "*/kept-*") for path in glob.glob(os.path.join(node.data, pattern))]
+    paths = [
+        path
+        for node in cluster.nodes
+        for pattern in ("kept-*", "*/kept-*")
+        for path in glob.glob(os.path.join(node.data, pattern))
+    ]
     print(f"        removing {len(paths)} kept directories")
     for path in paths:
         run("rm", "-rf", path)

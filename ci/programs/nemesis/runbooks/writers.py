@@ -1,4 +1,5 @@
 """The idempotent producers that write to the topics of the operator. They stay up during all procedures."""
+
 import contextlib
 import functools
 import itertools
@@ -52,8 +53,15 @@ class Writers:
             del self.producers[number]
         topics = topics or self.ledgers
         older, new = list(self.producers), next(self.numbers)
-        self.producers[new] = confluent_kafka.Producer({"bootstrap.servers": self.cluster.bootstrap, "enable.idempotence": True, "log_level": 0,
-                                                        "reconnect.backoff.max.ms": 500, **logins.librdkafka()})
+        self.producers[new] = confluent_kafka.Producer(
+            {
+                "bootstrap.servers": self.cluster.bootstrap,
+                "enable.idempotence": True,
+                "log_level": 0,
+                "reconnect.backoff.max.ms": 500,
+                **logins.librdkafka(),
+            }
+        )
         # Without this, librdkafka would ask for the metadata of its topics only after a second.
         self.producers[new].list_topics(timeout=NEW_FLUSH_S_MAX)
         if failure := self.send(new, count, topics, NEW_FLUSH_S_MAX):

@@ -1,4 +1,5 @@
 """Measures the nodes while no fault holds and no operator acts."""
+
 import collections
 import contextlib
 import ctypes
@@ -42,10 +43,19 @@ def measure(nodes, at, directory):
             page, process, sizes = node.get("/metrics")[1], pathlib.Path(f"/proc/{node.process.pid}"), file_sizes(node)
             values |= {name: p99_ms(earlier, page, api) for api, name in trends.LATENCIES.items()}
             values |= gauges(page) | disk_use(node, sizes) | descriptors(process)
-            values |= count_by_kind(trends.THREADS, names_in(process / "task", lambda task: (task / "comm").read_text().strip()))
-            values |= {trends.MEMORY: node.memory_bytes() / MIB, trends.HOST_LOAD: os.getloadavg()[0] / os.cpu_count(),
-                       **memory_without_caches(node, page)}
-            samples.append(trends.Sample(at, node.id, node.process.pid, {name: value for name, value in values.items() if value is not None}))
+            values |= count_by_kind(
+                trends.THREADS, names_in(process / "task", lambda task: (task / "comm").read_text().strip())
+            )
+            values |= {
+                trends.MEMORY: node.memory_bytes() / MIB,
+                trends.HOST_LOAD: os.getloadavg()[0] / os.cpu_count(),
+                **memory_without_caches(node, page),
+            }
+            samples.append(
+                trends.Sample(
+                    at, node.id, node.process.pid, {name: value for name, value in values.items() if value is not None}
+                )
+            )
 
             listing = "".join(f"{size} {path}\n" for path, size in sorted(sizes.items()))
             for kind, text in {"metrics": page, "smaps": (process / "smaps").read_text(), "files": listing}.items():
@@ -98,7 +108,11 @@ def disk_use(node, sizes):
     disk, found = os.statvfs(node.data), collections.Counter()
     for path, size in sizes.items():
         found.update({f"{trends.DISK}: {kind_of(path)}": size / MIB, f"{trends.FILES}: {kind_of(path)}": 1})
-    return {trends.DISK: (disk.f_blocks - disk.f_bfree) * disk.f_frsize / MIB, trends.FILES: disk.f_files - disk.f_ffree, **found}
+    return {
+        trends.DISK: (disk.f_blocks - disk.f_bfree) * disk.f_frsize / MIB,
+        trends.FILES: disk.f_files - disk.f_ffree,
+        **found,
+    }
 
 
 def kind_of(path):
@@ -120,7 +134,10 @@ def p99_ms(earlier, later, api):
     """Returns the p99 of the requests between two pages, or None. It interpolates within a bucket, as Prometheus does."""
     pattern = rf'(?m)^ouzel_request_seconds_bucket\{{protocol="kafka",api="{api}",le="(.+)"\}} (\d+)'
     before = dict(re.findall(pattern, earlier))
-    buckets = [(0, 0), *((float(bound), int(count) - int(before.get(bound, 0))) for bound, count in re.findall(pattern, later))]
+    buckets = [
+        (0, 0),
+        *((float(bound), int(count) - int(before.get(bound, 0))) for bound, count in re.findall(pattern, later)),
+    ]
     rank = 0.99 * buckets[-1][1]
     for (low, below), (high, count) in zip(buckets, buckets[1:]):
         if below < rank <= count:

@@ -1,4 +1,5 @@
 """The plots of a soak: one for each figure, with a line for each process."""
+
 import collections
 import math
 from html import escape
@@ -10,9 +11,14 @@ TICKS_MAX = 6
 
 
 def html(trends, seconds):
-    nodes = " ".join(f'<b style="color: {colour_of(node)}">node {node}</b>' for node in sorted({sample.node for sample in trends.samples}))
-    return (f"<p>{nodes}. A bold line is a node that never restarts. A gap is a restart. Each sample is from the time between two rounds.</p>"
-            f'<div class="plots">{"".join(Plot(trends, name, seconds).svg() for name in trends.names())}</div>')
+    nodes = " ".join(
+        f'<b style="color: {colour_of(node)}">node {node}</b>'
+        for node in sorted({sample.node for sample in trends.samples})
+    )
+    return (
+        f"<p>{nodes}. A bold line is a node that never restarts. A gap is a restart. Each sample is from the time between two rounds.</p>"
+        f'<div class="plots">{"".join(Plot(trends, name, seconds).svg() for name in trends.names())}</div>'
+    )
 
 
 class Plot:

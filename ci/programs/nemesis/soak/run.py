@@ -1,4 +1,5 @@
 """A long run with a steady load. A restart hides a leak, so no fault ends the processes of the *veterans*."""
+
 import contextlib
 import gc
 import json
@@ -14,7 +15,11 @@ VETERANS = 2
 # The faults that may end the process of their node.
 ENDING = {"kill", "restart", *overlaps.DESTRUCTIVE}
 # The usual settings would leave over 100,000 objects after an hour.
-BUCKET_SETTINGS = {"remote.storage.upload.interval.ms": 5000, "remote.storage.delete.interval.ms": 120_000, "backup.interval.ms": 120_000}
+BUCKET_SETTINGS = {
+    "remote.storage.upload.interval.ms": 5000,
+    "remote.storage.delete.interval.ms": 120_000,
+    "backup.interval.ms": 120_000,
+}
 # With the usual defaults, no segment would end by its age, and no tombstone would leave within an hour.
 TOPIC_DEFAULTS = ("segment.ms=120000", "delete.retention.ms=120000")
 # The quota of the steady load, which stays below it.
@@ -76,7 +81,9 @@ class Run(overlaps.Run):
         gc.freeze()
 
         self.trends.samples += self.measure("samples.jsonl")
-        page.write_body(self.sample_directory / "plots.html", page.html_trends(self.trends, time.monotonic() - self.began))
+        page.write_body(
+            self.sample_directory / "plots.html", page.html_trends(self.trends, time.monotonic() - self.began)
+        )
 
     def measure(self, file_name):
         """Appends a sample of each node to a file. Returns the samples."""

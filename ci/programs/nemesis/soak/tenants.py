@@ -1,6 +1,7 @@
 """The churn of a soak. Each round has a new *tenant*: a user with ACLs, a quota, a topic and a queue of the same name.
 Its short-lived clients use new names, and leave everything behind. An operator deletes all that after the round.
 """
+
 import collections
 import concurrent.futures
 import contextlib
@@ -58,9 +59,13 @@ class Tenants:
     def fill_internal_topics(self):
         """Gives most internal partitions their first segment. With the usual churn, that would take most of the run."""
         self.admit()
-        names = [f"{self.login.user}.first-{number}".ljust(FIRST_NAME_LENGTH, "-") for number in range(FIRST_NAME_COUNT)]
+        names = [
+            f"{self.login.user}.first-{number}".ljust(FIRST_NAME_LENGTH, "-") for number in range(FIRST_NAME_COUNT)
+        ]
         offsets = [{"Name": self.login.user, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 0}]}]
-        requests = [("InitProducerId", 1, {"TransactionalId": name, "TransactionTimeoutMs": wire.WITHIN_MS}) for name in names]
+        requests = [
+            ("InitProducerId", 1, {"TransactionalId": name, "TransactionTimeoutMs": wire.WITHIN_MS}) for name in names
+        ]
         requests += [("OffsetCommit", 7, {"GroupId": name, "Topics": offsets}) for name in names]
 
         def offer(node):
@@ -75,7 +80,15 @@ class Tenants:
     def admit(self):
         name = f"{PREFIX}{next(self.numbers)}"
         password = self.operate("user", "create", name).strip()
-        self.operate("acl", "add", "--user", name, "--operation", "all", *(f"--{kind}-prefix={name}" for kind in ("topic", "group", "transactional-id")))
+        self.operate(
+            "acl",
+            "add",
+            "--user",
+            name,
+            "--operation",
+            "all",
+            *(f"--{kind}-prefix={name}" for kind in ("topic", "group", "transactional-id")),
+        )
         self.operate("quota", "set", "--user", name, "--produce", QUOTA, "--consume", "1MiB")
         self.operate("group", "alter", name, "--config", f"{queues.START}=earliest")
         with wire.Client(self.cluster.bootstrap) as client:
@@ -112,24 +125,56 @@ class Tenants:
 
     def run_commands(self, login, name):
         """Runs a producer, a member of a new group, and a worker. They use the native client."""
-        environment = {"OUZEL_BOOTSTRAP": self.chance.choice(self.cluster.nodes).native, "OUZEL_CA_FILE": login.ca,
-                       "OUZEL_USER": login.user, "OUZEL_PASSWORD": login.password}
-        commands = {"producer": ["produce"], "member": ["consume", "--group", name, "--from", "earliest", "--count", "4"],
-                    "worker": ["consume", "--queue", login.user, "--count", "4"]}
+        environment = {
+            "OUZEL_BOOTSTRAP": self.chance.choice(self.cluster.nodes).native,
+            "OUZEL_CA_FILE": login.ca,
+            "OUZEL_USER": login.user,
+            "OUZEL_PASSWORD": login.password,
+        }
+        commands = {
+            "producer": ["produce"],
+            "member": ["consume", "--group", name, "--from", "earliest", "--count", "4"],
+            "worker": ["consume", "--queue", login.user, "--count", "4"],
+        }
         for kind, words in commands.items():
             self.successes[kind] += 0
-            with contextlib.suppress(subprocess.TimeoutExpired), open(os.path.join(self.run.directory, "tenants.log"), "a") as log:
-                self.successes[kind] += not subprocess.run([self.cluster.binary, *words, login.user], input=LINES, text=True, env=environment,
-                                                           stdout=subprocess.DEVNULL, stderr=log, timeout=COMMAND_S_MAX).returncode
+            with (
+                contextlib.suppress(subprocess.TimeoutExpired),
+                open(os.path.join(self.run.directory, "tenants.log"), "a") as log,
+            ):
+                self.successes[kind] += not subprocess.run(
+                    [self.cluster.binary, *words, login.user],
+                    input=LINES,
+                    text=True,
+                    env=environment,
+                    stdout=subprocess.DEVNULL,
+                    stderr=log,
+                    timeout=COMMAND_S_MAX,
+                ).returncode
 
     def send_requests(self, login, name):
         """Offers a new transactional id and a new group of each protocol to all nodes. Their members never return."""
-        member = {"MemberId": brokers.kafka_uuid(), "SubscribedTopicNames": [login.user], "RebalanceTimeoutMs": SESSION_MS, "TopicPartitions": []}
-        requests = [("InitProducerId", 1, {"TransactionalId": name, "TransactionTimeoutMs": wire.WITHIN_MS}),
-                    ("JoinGroup", 0, {"GroupId": f"{name}.classic", "SessionTimeoutMs": SESSION_MS, "ProtocolType": "any",
-                                      "Protocols": [{"Name": "any", "Metadata": b""}]}),
-                    ("ConsumerGroupHeartbeat", 1, {"GroupId": f"{name}.consumer", **member}),
-                    ("ShareGroupHeartbeat", 1, {"GroupId": f"{name}.share", **member})]
+        member = {
+            "MemberId": brokers.kafka_uuid(),
+            "SubscribedTopicNames": [login.user],
+            "RebalanceTimeoutMs": SESSION_MS,
+            "TopicPartitions": [],
+        }
+        requests = [
+            ("InitProducerId", 1, {"TransactionalId": name, "TransactionTimeoutMs": wire.WITHIN_MS}),
+            (
+                "JoinGroup",
+                0,
+                {
+                    "GroupId": f"{name}.classic",
+                    "SessionTimeoutMs": SESSION_MS,
+                    "ProtocolType": "any",
+                    "Protocols": [{"Name": "any", "Metadata": b""}],
+                },
+            ),
+            ("ConsumerGroupHeartbeat", 1, {"GroupId": f"{name}.consumer", **member}),
+            ("ShareGroupHeartbeat", 1, {"GroupId": f"{name}.share", **member}),
+        ]
         for node in list(self.cluster.nodes):
             with contextlib.suppress(OSError), wire.Client(node.bootstrap, probes.RESPONSE_S_MAX, login) as client:
                 for api, version, fields in requests:

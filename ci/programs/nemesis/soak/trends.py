@@ -2,6 +2,7 @@
 
 Caches and tables fill in the first quarter of a run. A figure *grows* if its median rises twice in the other three.
 """
+
 import collections
 import statistics
 from dataclasses import dataclass
@@ -48,9 +49,15 @@ class Trends:
         return usual + [name for name in others if any(self.is_shown(node, name) for node in self.veterans)]
 
     def table(self):
-        return [["median", "node", *(f"quarter {number + 1}" for number in range(QUARTERS)), "grows"],
-                *([name, str(node), *(f"{value:,.1f}" for value in medians), "yes" * self.is_shown(node, name)]
-                  for name in self.names() for node in self.veterans if (medians := self.medians(node, name)))]
+        return [
+            ["median", "node", *(f"quarter {number + 1}" for number in range(QUARTERS)), "grows"],
+            *(
+                [name, str(node), *(f"{value:,.1f}" for value in medians), "yes" * self.is_shown(node, name)]
+                for name in self.names()
+                for node in self.veterans
+                if (medians := self.medians(node, name))
+            ),
+        ]
 
     def is_shown(self, node, name):
         growth = self.growth(node, name)
@@ -63,12 +70,22 @@ class Trends:
     def medians(self, node, name):
         """Returns the median of each quarter of the samples, or nothing if there are too few."""
         values = [sample.values[name] for sample in self.samples if sample.node == node and name in sample.values]
-        quarters = [values[len(values) * number // QUARTERS:len(values) * (number + 1) // QUARTERS] for number in range(QUARTERS)]
+        quarters = [
+            values[len(values) * number // QUARTERS : len(values) * (number + 1) // QUARTERS]
+            for number in range(QUARTERS)
+        ]
         return list(map(statistics.median, quarters)) if all(quarters) else []
 
 
 def verdicts():
     """Yields the name of a check of the scenario `planted`, its fact, and the reason why it fails or an empty text."""
-    for case, mib_at, is_leak in (("a cache fills", lambda at: min(at, 15) * 10, False), ("a MiB is lost each minute", lambda at: at, True)):
+    for case, mib_at, is_leak in (
+        ("a cache fills", lambda at: min(at, 15) * 10, False),
+        ("a MiB is lost each minute", lambda at: at, True),
+    ):
         found = list(Trends([Sample(60 * at, 1, 1, {HEAP: mib_at(at)}) for at in range(60)], [1]).violations())
-        yield f"leaks: {case}", "caught" if is_leak else "passes", "" if bool(found) == is_leak else f"the check has found {found}"
+        yield (
+            f"leaks: {case}",
+            "caught" if is_leak else "passes",
+            "" if bool(found) == is_leak else f"the check has found {found}",
+        )

@@ -19,6 +19,7 @@ Each line of a ledger is `TIME ROLE EVENT FACTS`, with the time in nanoseconds o
   stopped                             the producer has ended
   failed TEXT                         the client has raised an error that would end an ordinary application
 """
+
 import contextlib
 import os
 import pathlib
@@ -31,8 +32,17 @@ from programs.nemesis.topic_restore.checker import Ack, History, Reader, Record,
 JAVA, LIBRDKAFKA = LIBRARIES = "java", "librdkafka"
 PRODUCER = "producer"
 # The first three are members of groups: the classic protocol with an eager and a cooperative assignor, and KIP-848.
-ROLES = ("classic", "cooperative", "consumer", "assigned", "queue",
-         "lagging-classic", "lagging-cooperative", "lagging-consumer", "lagging-queue")
+ROLES = (
+    "classic",
+    "cooperative",
+    "consumer",
+    "assigned",
+    "queue",
+    "lagging-classic",
+    "lagging-cooperative",
+    "lagging-consumer",
+    "lagging-queue",
+)
 PARTITIONS = 3
 
 

@@ -1,4 +1,5 @@
 """The rules of a topic that is restored under running applications. Pure. Times are seconds of the monotonic clock."""
+
 import collections
 import math
 from dataclasses import dataclass, field
@@ -49,8 +50,9 @@ class Reader:
         """Returns the records that the reader must never get again after a backup that began at this time."""
         if self.is_worker:
             return {record for record, at in self.confirmed if at < time}
-        return {record for record, at in self.read
-                if at < time and record.offset < self.committed.get(record.partition, 0)}
+        return {
+            record for record, at in self.read if at < time and record.offset < self.committed.get(record.partition, 0)
+        }
 
     def missing(self, records):
         return sorted(set(records) - {record for record, _ in self.processed})
@@ -90,8 +92,9 @@ class History:
         # This consumer may have followed the recreated topic, and no broker can move a position that is in its memory.
         if reader.role == "assigned" and self.recreated < math.inf:
             return []
-        return sorted(reader.finished_before(self.backup_began)
-                      & {record for record, at in reader.read if at > self.backup_began})
+        return sorted(
+            reader.finished_before(self.backup_began) & {record for record, at in reader.read if at > self.backup_began}
+        )
 
     def losses(self):
         values = self.kept | {record.value for record in self.log}
@@ -100,15 +103,18 @@ class History:
             if ack.at < self.backup_began or ack.sent > self.restore_ended:
                 return ack.record not in self.log
             return ack.sent > self.recreated and ack.record.value not in values
+
         return sorted(ack.record for ack in self.acks if is_lost(ack))
 
     def reuses(self):
         ends = collections.Counter()
         for record in (ack.record for ack in self.acks if ack.at < self.deletion_began):
             ends[record.partition] = max(ends[record.partition], record.offset + 1)
-        return sorted(ack.record for ack in self.acks
-                      if ack.at > self.restore_ended and ack.record in self.log
-                      and ack.record.offset < ends[ack.record.partition])
+        return sorted(
+            ack.record
+            for ack in self.acks
+            if ack.at > self.restore_ended and ack.record in self.log and ack.record.offset < ends[ack.record.partition]
+        )
 
     def resumed_after_s(self, reader):
         """Returns the time from the restore until a reader had got a new record from every partition, or infinity."""
@@ -117,8 +123,11 @@ class History:
 
     def produced_after_s(self, library):
         """Returns the time from the restore until a producer had written to every partition, or infinity."""
-        return self.covered_after_s(ack for ack in self.acks if ack.library == library and ack.record in self.log
-                                    and ack.at > self.restore_ended)
+        return self.covered_after_s(
+            ack
+            for ack in self.acks
+            if ack.library == library and ack.record in self.log and ack.at > self.restore_ended
+        )
 
     def covered_after_s(self, events):
         firsts = dict.fromkeys((record.partition for record in self.log), math.inf)

@@ -1,4 +1,5 @@
 """One incident: somebody deletes a topic that is in use, and an operator restores it without stopping anything."""
+
 import collections
 import contextlib
 import json
@@ -12,8 +13,12 @@ from programs.nemesis.topic_restore.applications import LIBRARIES, PARTITIONS, A
 from programs.nemesis.topic_restore.checker import Record
 
 # With these settings, the jobs that a lagging worker releases neither run out of attempts nor wait for long.
-QUEUE_SETTINGS = {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": "100",
-                  "ouzel.share.retry.backoff.ms": "3000", "ouzel.share.retry.backoff.max.ms": "3000"}
+QUEUE_SETTINGS = {
+    "share.auto.offset.reset": "earliest",
+    "share.delivery.count.limit": "100",
+    "ouzel.share.retry.backoff.ms": "3000",
+    "ouzel.share.retry.backoff.max.ms": "3000",
+}
 # The records that each partition gets in a phase, such as between the backup and the deletion.
 PHASE_RECORDS = 3
 # Time limit for the clients in each phase. Their own timeouts are up to a minute.
@@ -77,8 +82,12 @@ class Incident:
         # A lagging queue then has finished jobs after an unfinished one, which a start offset alone cannot express.
         began = time.monotonic()
         self.require("produce", lambda: self.producers_without_records(began))
-        self.require("acknowledge jobs", lambda: self.readers_without(
-            lambda reader: [one for one in reader.confirmed if one.at > began], lambda reader: reader.is_worker))
+        self.require(
+            "acknowledge jobs",
+            lambda: self.readers_without(
+                lambda reader: [one for one in reader.confirmed if one.at > began], lambda reader: reader.is_worker
+            ),
+        )
 
     def back_up(self):
         """Makes the backup, and waits until the readers have got records that it does not have."""
@@ -89,8 +98,10 @@ class Incident:
         ended = time.monotonic()
         self.require("produce", lambda: self.producers_without_records(ended))
         later = {ack.record for ack in self.history.acks if ack.sent > ended}
-        self.require("get records", lambda: [str(reader) for reader in self.readers
-                                             if not reader.is_lagging and reader.missing(later)])
+        self.require(
+            "get records",
+            lambda: [str(reader) for reader in self.readers if not reader.is_lagging and reader.missing(later)],
+        )
 
     def delete(self):
         self.order("topic", "delete", self.topic, "--yes")
@@ -99,11 +110,14 @@ class Incident:
         def unaware_nodes():
             rows = {node.bootstrap: self.metadata(node) for node in self.running_nodes()}
             return [node for node, row in rows.items() if row["ErrorCode"] or row["TopicId"] == self.topic_id]
+
         self.require("know the recreated topic", unaware_nodes)
 
         self.history.recreated = time.monotonic()
-        self.require("write to the recreated topic",
-                     lambda: [] if any(ack.sent > self.history.recreated for ack in self.history.acks) else LIBRARIES)
+        self.require(
+            "write to the recreated topic",
+            lambda: [] if any(ack.sent > self.history.recreated for ack in self.history.acks) else LIBRARIES,
+        )
 
     def restore(self):
         """Restores the topic. Returns the command's report."""
@@ -139,42 +153,58 @@ class Incident:
 
     def wait(self, laggards):
         """Waits until the function `laggards` returns an empty list. Returns its last result."""
+
         def look():
             self.applications.update()
             return laggards()
+
         return until([], look, WITHIN_S)
 
     def readers_without(self, sightings_of, applies=lambda reader: True):
         """Returns the names of the readers that have no such sighting in some partition."""
-        return [str(reader) for reader in filter(applies, self.readers)
-                if len({one.record.partition for one in sightings_of(reader)}) < PARTITIONS]
+        return [
+            str(reader)
+            for reader in filter(applies, self.readers)
+            if len({one.record.partition for one in sightings_of(reader)}) < PARTITIONS
+        ]
 
     def readers_without_commits(self):
         """Notes the committed offsets of the consumers. Returns those that are missing one in some partition."""
         consumers = [reader for reader in self.readers if not reader.is_worker]
         for reader in consumers:
             reader.committed = self.committed(reader)
-        return [str(reader) for reader in consumers
-                if sum(offset > 0 for offset in reader.committed.values()) < PARTITIONS]
+        return [
+            str(reader) for reader in consumers if sum(offset > 0 for offset in reader.committed.values()) < PARTITIONS
+        ]
 
     def consumers_before_the_end(self):
         ends = {record.partition: record.offset + 1 for record in sorted(self.history.log)}
         return [str(reader) for reader in self.readers if not reader.is_worker and self.committed(reader) != ends]
 
     def producers_without_records(self, since):
-        counts = collections.Counter((ack.library, ack.record.partition)
-                                     for ack in self.history.acks if ack.sent > since)
-        return [f"{library} producer" for library in LIBRARIES
-                if any(counts[library, partition] < PHASE_RECORDS for partition in range(PARTITIONS))]
+        counts = collections.Counter(
+            (ack.library, ack.record.partition) for ack in self.history.acks if ack.sent > since
+        )
+        return [
+            f"{library} producer"
+            for library in LIBRARIES
+            if any(counts[library, partition] < PHASE_RECORDS for partition in range(PARTITIONS))
+        ]
 
     def committed(self, reader):
         found = kafka.committed_in_cluster(self.broker.bootstrap, self.applications.group_of(reader))
-        return {partition: found[place][0] for partition in range(PARTITIONS)
-                if (place := f"{self.topic}/{partition}") in found}
+        return {
+            partition: found[place][0]
+            for partition in range(PARTITIONS)
+            if (place := f"{self.topic}/{partition}") in found
+        }
 
     def records_of(self, topic):
-        return {Record(partition, message.offset(), message.value().decode())
-                for partition, messages in self.client.messages(topic).items() for message in messages}
+        return {
+            Record(partition, message.offset(), message.value().decode())
+            for partition, messages in self.client.messages(topic).items()
+            for message in messages
+        }
 
     def metadata(self, node):
         """Returns the topic's row in a node's Metadata response."""
@@ -197,8 +227,14 @@ class Incident:
     def command(self, *words):
         """Yields the process of an ouzel command that knows all running nodes, and kills it after the block."""
         environment = os.environ | {"OUZEL_BOOTSTRAP": ",".join(node.native for node in self.running_nodes())}
-        with subprocess.Popen([self.broker.binary, *words], env=environment, stdin=subprocess.DEVNULL,
-                              stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(
+            [self.broker.binary, *words],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as process:
             try:
                 yield process
             finally:

@@ -1,4 +1,5 @@
 """Histories of a restored topic for the scenario `planted`: a correct one, and changes of it that each break a rule."""
+
 from programs.nemesis.topic_restore.checker import Ack, History, Reader, Record, Sighting
 
 OLD, GONE, KEPT, NEW = Record(0, 0, "old"), Record(0, 1, "gone"), Record(0, 0, "kept"), Record(0, 2, "new")
@@ -27,8 +28,10 @@ FAULTS = [
 def correct_history():
     times = {OLD: 1, GONE: 3, KEPT: 6, NEW: 8}
     seen = [Sighting(*pair) for pair in times.items()]
-    readers = {"classic": Reader("java", "classic", read=[*seen], committed={0: 1}),
-               "queue": Reader("java", "queue", read=[*seen], accepted=[*seen], confirmed=[*seen])}
+    readers = {
+        "classic": Reader("java", "classic", read=[*seen], committed={0: 1}),
+        "queue": Reader("java", "queue", read=[*seen], accepted=[*seen], confirmed=[*seen]),
+    }
     acks = [Ack(record, "java", at, at) for record, at in times.items()]
     return History(readers, acks, [], BACKUP, DELETION, RECREATION, RESTORE, {OLD, NEW}, {KEPT.value})
 

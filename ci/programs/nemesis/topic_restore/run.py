@@ -1,4 +1,5 @@
 """The incidents of a run. Each has its own topic and applications, and the seed draws the outages and the victims."""
+
 import itertools
 import random
 import signal

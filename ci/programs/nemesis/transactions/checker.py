@@ -3,6 +3,7 @@
 A place is a pair of a topic and a partition. Each record has a value of its own. The time of a command is taken before
 it is sent, and the time of a read after it has arrived, so that no delay of the suite looks like a violation.
 """
+
 import bisect
 import collections
 import graphlib
@@ -63,7 +64,11 @@ class Transaction:
         """Returns the outcome as the client knows it. A commit may succeed, and its repetition be fenced."""
         if self.response == "ok":
             return COMMITTED
-        return ABORTED if self.commit_sent == math.inf or self.is_replaced or self.response.startswith("aborted") else UNKNOWN
+        return (
+            ABORTED
+            if self.commit_sent == math.inf or self.is_replaced or self.response.startswith("aborted")
+            else UNKNOWN
+        )
 
 
 @dataclass
@@ -95,8 +100,19 @@ class Checker:
         self.visible = {value for records in ledger.log.values() for _, value in records}
 
     def violations(self):
-        rules = (self.early_reads, self.circular_flow, self.missing_values, self.duplicates, self.log_order, self.read_order,
-                 self.falling_offsets, self.hanging, self.inexact_copies, self.wrong_responses, self.coverage)
+        rules = (
+            self.early_reads,
+            self.circular_flow,
+            self.missing_values,
+            self.duplicates,
+            self.log_order,
+            self.read_order,
+            self.falling_offsets,
+            self.hanging,
+            self.inexact_copies,
+            self.wrong_responses,
+            self.coverage,
+        )
         return [found for rule in rules for found in rule()]
 
     def all_reads(self):
@@ -161,19 +177,32 @@ class Checker:
             for write in (self.writes[value] for _, value in records if value in self.writes):
                 producer = self.writers[write.value].transactional_id
                 if last.get(producer, write).at > write.at:
-                    yield Violation("order", f"{last[producer].value} has overtaken {write.value} in {name_of(place)}", write.at)
+                    yield Violation(
+                        "order", f"{last[producer].value} has overtaken {write.value} in {name_of(place)}", write.at
+                    )
                 last[producer] = write
 
     def read_order(self):
         for client, (place, records) in itertools.product(self.ledger.clients, self.ledger.log.items()):
-            reads, consumer = [read for read in self.ledger.reads[client] if read.place == place], f"the consumer of {client}"
+            reads, consumer = (
+                [read for read in self.ledger.reads[client] if read.place == place],
+                f"the consumer of {client}",
+            )
             for first, second in itertools.pairwise(reads):
                 if second.offset <= first.offset:
-                    yield Violation("order", f"{consumer} goes back from {first.offset} to {second.offset} in {name_of(place)}", second.at)
+                    yield Violation(
+                        "order",
+                        f"{consumer} goes back from {first.offset} to {second.offset} in {name_of(place)}",
+                        second.at,
+                    )
             if skipped := sorted(set(records) - {(read.offset, read.value) for read in reads}):
                 at = next((read.at for read in reads if read.offset > skipped[0][0]), None)
-                yield Violation("order", f"{consumer} {'skips' if at else 'does not reach'} {len(skipped)} values of "
-                                         f"{name_of(place)}, from offset {skipped[0][0]} on", at)
+                yield Violation(
+                    "order",
+                    f"{consumer} {'skips' if at else 'does not reach'} {len(skipped)} values of "
+                    f"{name_of(place)}, from offset {skipped[0][0]} on",
+                    at,
+                )
             if gone := [read for read in reads if read.value not in self.visible]:
                 yield Violation("lost commit", f"{consumer} got {gone[0].value}, and the log lacks it", gone[0].at)
 
@@ -182,14 +211,20 @@ class Checker:
             highest = highest_before(calls, lambda call: call.value)
             for call in calls:
                 if (earlier := highest(call.began)) and call.value < earlier.value:
-                    yield Violation("order", f"the last stable offset of {name_of(place)} falls from {earlier.value} on node "
-                                             f"{earlier.node} to {call.value} on node {call.node}", call.began)
+                    yield Violation(
+                        "order",
+                        f"the last stable offset of {name_of(place)} falls from {earlier.value} on node "
+                        f"{earlier.node} to {call.value} on node {call.node}",
+                        call.began,
+                    )
                     break
 
     def hanging(self):
         for place, (stable, high) in self.ledger.ends.items():
             if stable < high:
-                yield Violation("hanging", f"{name_of(place)} has the last stable offset {stable}, and the high watermark {high}")
+                yield Violation(
+                    "hanging", f"{name_of(place)} has the last stable offset {stable}, and the high watermark {high}"
+                )
         for group, partition in self.ledger.pending:
             yield Violation("hanging", f"group {group} has a pending offset for partition {partition}")
 
@@ -202,9 +237,15 @@ class Checker:
                 found = [value for place, copied in copy.log.items() if place[1] == index for _, value in copied]
                 if found != wanted:
                     first = next(pair for pair in itertools.zip_longest(found, wanted) if pair[0] != pair[1])
-                    yield Violation("exactly once", f"{loop}: {len(found)} values for {len(wanted)}; first, {first[0]} stands for {first[1]}")
+                    yield Violation(
+                        "exactly once",
+                        f"{loop}: {len(found)} values for {len(wanted)}; first, {first[0]} stands for {first[1]}",
+                    )
                 if (offset := copy.offsets.get(index, -1)) <= records[-1][0]:
-                    yield Violation("exactly once", f"{loop}: the group's offset is {offset}, and the last input is at {records[-1][0]}")
+                    yield Violation(
+                        "exactly once",
+                        f"{loop}: the group's offset is {offset}, and the last input is at {records[-1][0]}",
+                    )
 
     def wrong_responses(self):
         for one in self.ledger.transactions:
@@ -212,9 +253,14 @@ class Checker:
                 yield Violation("fencing", f"{one.name} commits after its successor has started", one.commit_sent)
             is_refused = one.response.startswith(("aborted", "fenced", "error"))
             may_be_late = one.ended - one.began >= one.timeout_s or any(
-                start < one.ended and one.began < end for start, end in self.ledger.clock_faults)
+                start < one.ended and one.began < end for start, end in self.ledger.clock_faults
+            )
             if one.is_flushed and is_refused and not (one.is_replaced or one.is_contested or may_be_late):
-                yield Violation("survival", f"the commit of {one.name} after {one.ended - one.began:.1f} s gets: {one.response}", one.commit_sent)
+                yield Violation(
+                    "survival",
+                    f"the commit of {one.name} after {one.ended - one.began:.1f} s gets: {one.response}",
+                    one.commit_sent,
+                )
 
     def coverage(self):
         for client in self.ledger.clients:
@@ -228,23 +274,30 @@ class Checker:
     def counts(self, client):
         own = [one for one in self.ledger.transactions if one.client == client]
         copy = self.ledger.copies.get(client)
-        return {**{result: sum(one.result == result for one in own) for result in (COMMITTED, ABORTED, UNKNOWN)},
-                "aborted after a flush": sum(one.result == ABORTED and one.is_flushed for one in own),
-                "replaced": sum(one.is_replaced for one in own), "values read": len(self.ledger.reads[client]),
-                "values copied": sum(map(len, copy.log.values())) if copy else "no loop"}
+        return {
+            **{result: sum(one.result == result for one in own) for result in (COMMITTED, ABORTED, UNKNOWN)},
+            "aborted after a flush": sum(one.result == ABORTED and one.is_flushed for one in own),
+            "replaced": sum(one.is_replaced for one in own),
+            "values read": len(self.ledger.reads[client]),
+            "values copied": sum(map(len, copy.log.values())) if copy else "no loop",
+        }
 
     def write_cycles(self):
         """Returns the number of pairs of visible transactions in which each has written before the other (G0)."""
         edges = set()
         for records in self.ledger.log.values():
             names = [self.writers[value].name for _, value in records if value in self.writers]
-            edges.update((name, later) for index, name in enumerate(names) for later in names[index + 1:index + 1 + NEIGHBOURS])
+            edges.update(
+                (name, later) for index, name in enumerate(names) for later in names[index + 1 : index + 1 + NEIGHBOURS]
+            )
         return sum(first < second and (second, first) in edges for first, second in edges)
 
     def table(self):
         counts = {client: self.counts(client) for client in self.ledger.clients}
-        return [[f"transactions; {self.write_cycles()} G0 cycles", *counts[self.ledger.clients[0]]],
-                *([client, *map(str, found.values())] for client, found in counts.items())]
+        return [
+            [f"transactions; {self.write_cycles()} G0 cycles", *counts[self.ledger.clients[0]]],
+            *([client, *map(str, found.values())] for client, found in counts.items()),
+        ]
 
 
 def name_of(place):

@@ -1,4 +1,5 @@
 """The clients of a run with transactions. Each has a thread, which drives a transactor and writes the ledger."""
+
 import contextlib
 import itertools
 import math
@@ -32,7 +33,13 @@ class Client:
     """A thread that runs `work` during a `with` block. A transactor that ends or hangs is noted as a failure."""
 
     def __init__(self, client, command, run, chance):
-        self.client, self.command, self.ledger, self.history, self.chance = client, command, run.ledger, run.history, chance
+        self.client, self.command, self.ledger, self.history, self.chance = (
+            client,
+            command,
+            run.ledger,
+            run.history,
+            chance,
+        )
         self.name, self.life_s = f"{self.role}-{client}", run.life_s
         self.log = os.path.join(run.directory, f"{self.name}.log")
         self.ending, self.thread = threading.Event(), threading.Thread(target=self.live, daemon=True)
@@ -117,7 +124,9 @@ class Producer(Client):
         self.last_commit = self.contested_until = -math.inf
 
     def work(self):
-        endings = itertools.cycle(self.chance.sample([self.replace, self.kill_in_commit, self.abandon, self.kill_when_open], 4))
+        endings = itertools.cycle(
+            self.chance.sample([self.replace, self.kill_in_commit, self.abandon, self.kill_when_open], 4)
+        )
         while not self.ending.is_set():
             with self.start() as host:
                 self.init(host)
@@ -155,7 +164,13 @@ class Producer(Client):
         return self.commit(host, one)
 
     def begin(self, transactional_id=None, timeout_s=TIMEOUT_S):
-        one = Transaction(f"{self.client}-{next(self.numbers)}", self.client, transactional_id or self.name, timeout_s, time.monotonic())
+        one = Transaction(
+            f"{self.client}-{next(self.numbers)}",
+            self.client,
+            transactional_id or self.name,
+            timeout_s,
+            time.monotonic(),
+        )
         self.ledger.transactions.append(one)
         return one
 

@@ -1,4 +1,5 @@
 """Histories of transactions for the scenario `planted`: a correct one, and changes of it that each break a rule."""
+
 import math
 
 from programs.nemesis.history import Call
@@ -16,7 +17,10 @@ class Planted(Ledger):
         self.a2, self.b2 = self.add("a2", 20, None), self.add("b2", 20, None)
         self.a3 = self.add("a3", 30, "")
         self.log = {FIRST: [(0, "a1.0"), (1, "b1.0"), (8, "a3.0")], SECOND: [(0, "b1.1"), (1, "a1.1"), (8, "a3.1")]}
-        self.reads = {client: [Read(place, *record, 40) for place, records in self.log.items() for record in records] for client in self.clients}
+        self.reads = {
+            client: [Read(place, *record, 40) for place, records in self.log.items() for record in records]
+            for client in self.clients
+        }
         self.stable_offsets[FIRST] = [Call(1, 2, 1, 0), Call(17, 18, 1, 4), Call(19, 20, 2, 4)]
         self.ends = {FIRST: (10, 10), SECOND: (10, 10)}
         self.output = list(self.log[FIRST])
@@ -25,8 +29,20 @@ class Planted(Ledger):
     def add(self, name, began, response):
         """Adds a transaction. A response of None stands for an abort."""
         writes = [Write(FIRST, f"{name}.0", began + 1), Write(SECOND, f"{name}.1", began + 3)]
-        self.transactions.append(Transaction(name, name[0], name[0], 60, began, writes, True,
-                                             math.inf if response is None else began + 5, response or "", began + 6))
+        self.transactions.append(
+            Transaction(
+                name,
+                name[0],
+                name[0],
+                60,
+                began,
+                writes,
+                True,
+                math.inf if response is None else began + 5,
+                response or "",
+                began + 6,
+            )
+        )
         return self.transactions[-1]
 
     def read_early(self, client, value, at):
@@ -49,18 +65,38 @@ def change(name, **fields):
 
 # The check, the planted fault, words of the violation that it must cause, and the change of the history.
 FAULTS = [
-    ("aborted read", "a consumer gets an aborted value", "aborted", lambda one: one.reads["a"].append(Read(FIRST, 4, "b2.0", 40))),
-    ("aborted read", "the log shows an aborted value", "a new consumer", lambda one: one.log[FIRST].append((9, "b2.0"))),
+    (
+        "aborted read",
+        "a consumer gets an aborted value",
+        "aborted",
+        lambda one: one.reads["a"].append(Read(FIRST, 4, "b2.0", 40)),
+    ),
+    (
+        "aborted read",
+        "the log shows an aborted value",
+        "a new consumer",
+        lambda one: one.log[FIRST].append((9, "b2.0")),
+    ),
     ("aborted read", "a refused commit is visible", "a3.0", change("a3", response="aborted planted")),
     ("aborted read", "a value of a replaced producer is visible", "a3.0", change("a3", is_replaced=True)),
-    ("aborted read", "a value is read before its commit", "before its commit", lambda one: one.read_early("a", "b1.0", 14)),
+    (
+        "aborted read",
+        "a value is read before its commit",
+        "before its commit",
+        lambda one: one.read_early("a", "b1.0", 14),
+    ),
     ("aborted read", "a value comes from nowhere", "nobody wrote", lambda one: one.log[FIRST].append((9, "c1.0"))),
     ("intermediate read", "a value is read before the next write", "b1.1", lambda one: one.read_early("a", "b1.0", 12)),
     ("circular flow", "two transactions read each other", "a1", Planted.read_each_other),
     ("lost commit", "a committed value is missing", "lacks 1 of 2", lambda one: one.log[FIRST].pop(0)),
     ("lost commit", "a value disappears after it was read", "got a3.0", lambda one: one.log[FIRST].pop()),
     ("duplicate", "a value is stored twice", "the offsets", lambda one: one.log[FIRST].append((9, "a3.0"))),
-    ("duplicate", "an offset changes its value", "the values", lambda one: one.reads["a"].append(Read(FIRST, 8, "b1.0", 40))),
+    (
+        "duplicate",
+        "an offset changes its value",
+        "the values",
+        lambda one: one.reads["a"].append(Read(FIRST, 8, "b1.0", 40)),
+    ),
     ("torn", "half of an unknown transaction is visible", "a3 (unknown)", lambda one: one.log[FIRST].pop()),
     ("order", "a transaction overtakes its predecessor", "overtaken", Planted.swap_writes),
     ("order", "a consumer skips a value", "skips", lambda one: one.reads["b"].pop(1)),
@@ -83,9 +119,17 @@ FAULTS = [
 
 def verdicts():
     """Yields the name of a check of the scenario, its fact, and the reason why it fails or an empty text."""
-    yield "transactions, a correct history", "passes", " / ".join(found.text for found in Checker(Planted()).violations())
+    yield (
+        "transactions, a correct history",
+        "passes",
+        " / ".join(found.text for found in Checker(Planted()).violations()),
+    )
     for check, fault, words, plant in FAULTS:
         plant(ledger := Planted())
         texts = [found.text for found in Checker(ledger).violations() if found.check == check]
-        yield f"{check}: {fault}", "caught", "" if any(words in text for text in texts) else f"not caught; the check has found {texts[:3]}"
+        yield (
+            f"{check}: {fault}",
+            "caught",
+            "" if any(words in text for text in texts) else f"not caught; the check has found {texts[:3]}",
+        )
     yield "each check of transactions", "has a planted fault", ", ".join(sorted({*CHECKS} - {row[0] for row in FAULTS}))

@@ -1,4 +1,5 @@
 """A run with transactions on top of the usual load."""
+
 import contextlib
 import os
 import random
@@ -32,16 +33,30 @@ class Run(run.Run):
         # The example cannot log in.
         if not logins.current():
             commands[transactors.NATIVE] = [native, cluster.native]
-            readers[transactors.NATIVE] = [cluster.binary, "consume", *clients.TOPICS, "--from", "earliest", "--format", r"%t %p %o %v\n",
-                                           "--isolation", "read_committed", "--bootstrap", cluster.native]
+            readers[transactors.NATIVE] = [
+                cluster.binary,
+                "consume",
+                *clients.TOPICS,
+                "--from",
+                "earliest",
+                "--format",
+                r"%t %p %o %v\n",
+                "--isolation",
+                "read_committed",
+                "--bootstrap",
+                cluster.native,
+            ]
         self.ledger = checker.Ledger(list(commands))
         self.probes = stable.Probes(cluster, self.history, self.ledger)
 
         def made(kind, name, command):
             return kind(name, command, self, random.Random(f"{seed} {kind.role} {name}"))
+
         self.producers = [made(self.producer_kind, name, [*command, "drive"]) for name, command in commands.items()]
         self.consumers = [made(clients.Consumer, name, command) for name, command in readers.items()]
-        self.loops = [made(clients.Loop, name, command) for name, command in commands.items() if name != transactors.FRANZ]
+        self.loops = [
+            made(clients.Loop, name, command) for name, command in commands.items() if name != transactors.FRANZ
+        ]
         self.own_topics = clients.TOPICS | {loop.target: load.COMMON for loop in self.loops}
         self.topics += self.own_topics
         self.reassigned = [*clients.TOPICS, STATE_TOPIC, probes.OFFSETS_TOPIC]
@@ -76,7 +91,12 @@ class Run(run.Run):
 
     def expect_commits(self, after, when):
         def idle():
-            return [producer.name for producer in self.producers if producer.last_commit < after and producer.thread.is_alive()]
+            return [
+                producer.name
+                for producer in self.producers
+                if producer.last_commit < after and producer.thread.is_alive()
+            ]
+
         for name in until([], idle, run.CLIENTS_WITHIN_S):
             self.history.note("failed", f"{name} commits nothing within {run.CLIENTS_WITHIN_S} s {when}")
 
@@ -90,20 +110,25 @@ class Run(run.Run):
 
         def read_copies():
             offsets = {loop: self.offsets_of(loop) for loop in self.loops}
-            self.ledger.pending = [(loop.group, index) for loop, found in offsets.items() for index in found if found[index] is None]
+            self.ledger.pending = [
+                (loop.group, index) for loop, found in offsets.items() for index in found if found[index] is None
+            ]
             for loop, found in offsets.items():
                 stable_ones = {index: offset for index, offset in found.items() if offset is not None}
                 self.ledger.copies[loop.client] = checker.Copy(clients.PLAIN, self.log_of(loop.target), stable_ones)
             return not self.ledger.pending
+
         self.wait(read_copies, ENDED_WITHIN_S)
 
     def wait(self, is_done, within_s):
         """Calls a function until it returns True. The checker judges the state that the last call has left."""
+
         def look():
             try:
                 return is_done()
             except OSError as error:
                 return str(error)
+
         if isinstance(reason := until(True, look, within_s, LOOK_S), str):
             self.history.note("hanging", reason)
 
@@ -113,9 +138,14 @@ class Run(run.Run):
 
     def have_caught_up(self):
         lasts = {place: found[-1][0] for place, found in self.ledger.log.items() if found}
-        positions = [{read.place: read.offset + 1 for read in self.ledger.reads[client]} for client in self.ledger.clients]
-        positions += [dict.fromkeys(lasts, float("inf")) | {(clients.PLAIN, index): offset or 0 for index, offset in self.offsets_of(loop).items()}
-                      for loop in self.loops]
+        positions = [
+            {read.place: read.offset + 1 for read in self.ledger.reads[client]} for client in self.ledger.clients
+        ]
+        positions += [
+            dict.fromkeys(lasts, float("inf"))
+            | {(clients.PLAIN, index): offset or 0 for index, offset in self.offsets_of(loop).items()}
+            for loop in self.loops
+        ]
         return all(found.get(place, 0) > last for found in positions for place, last in lasts.items())
 
     def offsets_of(self, loop):
@@ -124,14 +154,19 @@ class Run(run.Run):
     def log_of(self, topic):
         """Returns place -> pairs of offset and value, from a new consumer. librdkafka's default is `read_committed`."""
         found = self.reader.messages(topic)
-        return {(topic, index): [(message.offset(), message.value().decode()) for message in found[index]] for index in range(load.PARTITIONS)}
+        return {
+            (topic, index): [(message.offset(), message.value().decode()) for message in found[index]]
+            for index in range(load.PARTITIONS)
+        }
 
     def judge_bucket(self):
         self.drill.judge(self.ledger.transactions, {loop.group: (clients.PLAIN, loop.target) for loop in self.loops})
 
     def outcome(self):
         self.ledger.minutes = (self.ended - self.began) / 60
-        self.ledger.clock_faults = [(fault.began, fault.healed + LOOK_S) for fault in self.history.faults if fault.kind == "clock"]
+        self.ledger.clock_faults = [
+            (fault.began, fault.healed + LOOK_S) for fault in self.history.faults if fault.kind == "clock"
+        ]
         judge = checker.Checker(self.ledger)
         self.history.noted += judge.violations()
         self.write_ledger()
@@ -145,5 +180,10 @@ class Run(run.Run):
         with open(os.path.join(self.directory, "transactions.log"), "w") as file:
             for one in self.ledger.transactions:
                 day = time.strftime("%H:%M:%S", time.localtime(time.time() - time.monotonic() + one.began))
-                writes = " ".join(f"{checker.name_of(write.place)}@{offsets.get(write.value, '-')}" for write in one.writes)
-                print(f"{day} {one.began - self.began:.1f} s {one.name} of {one.transactional_id}: {one.result} ({one.response}) {writes}", file=file)
+                writes = " ".join(
+                    f"{checker.name_of(write.place)}@{offsets.get(write.value, '-')}" for write in one.writes
+                )
+                print(
+                    f"{day} {one.began - self.began:.1f} s {one.name} of {one.transactional_id}: {one.result} ({one.response}) {writes}",
+                    file=file,
+                )

@@ -1,5 +1,5 @@
-"""The requests that show open transactions: ListOffsets with `read_committed`, and OffsetFetch with `require_stable`.
-"""
+"""The requests that show open transactions: ListOffsets with `read_committed`, and OffsetFetch with `require_stable`."""
+
 import time
 
 from harness import wire
@@ -20,7 +20,9 @@ class Probes(probes.Probes):
     def turn(self, node, client):
         super().turn(node, client)
         began, leaders = time.monotonic(), self.views[node.id][1]
-        for place, offset in client.stable_offsets([place for place in clients.PLACES if leaders.get(place) == node.id]).items():
+        for place, offset in client.stable_offsets(
+            [place for place in clients.PLACES if leaders.get(place) == node.id]
+        ).items():
             self.ledger.stable_offsets[place].append(Call(began, time.monotonic(), node.id, offset))
 
 
@@ -40,15 +42,17 @@ def ends(cluster, topics):
 
 
 def group_offsets(cluster, group, topic, partitions):
-    """Returns partition -> the group's offset, or None if an offset is pending. Raises OSError without a coordinator.
-    """
+    """Returns partition -> the group's offset, or None if an offset is pending. Raises OSError without a coordinator."""
     topics = [{"Name": topic, "PartitionIndexes": range(partitions)}]
     for node in cluster.nodes:
         with wire.Client(node.bootstrap) as client:
             response = client.request("OffsetFetch", 7, GroupId=group, Topics=topics, RequireStable=True)
 
-        found = {index: None if row["ErrorCode"] else row["CommittedOffset"]
-                 for (_, index), row in wire.rows_of(response).items() if row["ErrorCode"] in (0, UNSTABLE_OFFSET_COMMIT)}
+        found = {
+            index: None if row["ErrorCode"] else row["CommittedOffset"]
+            for (_, index), row in wire.rows_of(response).items()
+            if row["ErrorCode"] in (0, UNSTABLE_OFFSET_COMMIT)
+        }
         if not response["ErrorCode"] and len(found) == partitions:
             return found
     raise OSError(f"no node tells the offsets of group {group}")

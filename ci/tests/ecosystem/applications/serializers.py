@@ -3,6 +3,7 @@
 Arguments: the broker, the registry's URL, a topic, and `write` or `read COUNT`. Keys are Avro strings. The values of the
 topic `parcels` are Protobuf, and PYTHONPATH has their classes. Other values are Avro: `write` then takes a schema.
 """
+
 import json
 import sys
 
@@ -28,7 +29,9 @@ def write():
 
 
 def read():
-    consumer = confluent_kafka.Consumer({"bootstrap.servers": bootstrap, "group.id": "serializers", "enable.auto.commit": False})
+    consumer = confluent_kafka.Consumer(
+        {"bootstrap.servers": bootstrap, "group.id": "serializers", "enable.auto.commit": False}
+    )
     consumer.assign([confluent_kafka.TopicPartition(topic, 0, confluent_kafka.OFFSET_BEGINNING)])
     key = avro.AvroDeserializer(registry)
     value = protobuf.ProtobufDeserializer(Parcel) if is_protobuf else avro.AvroDeserializer(registry)
