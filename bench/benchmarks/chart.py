@@ -1,5 +1,6 @@
-"""Runs the standard suite of `ouzel bench` against ouzel and Apache Kafka, with and without fsync, and writes a bar chart.
-It also prints the results as a Markdown table. Each broker is warmed up first, and they take turns in every round.
+"""Runs the standard suite of `ouzel bench` against ouzel and Apache Kafka, with and without fsync, and writes a bar
+chart. It also prints the results as a Markdown table. Each broker is warmed up first, and they take turns in every
+round.
 
 Uses cores 0 (brokers) and 1 (generator), takes ten to thirty minutes, and installs Kafka with Maven. A workload with an
 invalid result, for example because the host was busy, runs again for all brokers, and its first valid run counts. If it

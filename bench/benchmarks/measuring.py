@@ -216,7 +216,9 @@ class Machine:
         return json.loads(run([self.binary, "bench", kind, *words, "--json"]))
 
     def suite(self, servers, *words):
-        """Runs `ouzel bench` against servers that take turns, and returns its JSON report. `servers` maps names to them."""
+        """Runs `ouzel bench` against servers that take turns, and returns its JSON report. `servers` maps names to
+        them.
+        """
         targets = [
             word
             for name, server in servers.items()

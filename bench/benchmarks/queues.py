@@ -1,8 +1,8 @@
 """Starts ouzel and Apache Kafka on one core, and runs `ouzel bench queue` against both from another core.
 
-Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka does not. Unmeasured turns come first, until
-the JVM has compiled its code. Further flags go to `ouzel bench`, like --report FILE or --locks 4000. Exits with 1 if a
-job is lost or repeated.
+Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka does not. Unmeasured turns come first,
+until the JVM has compiled its code. Further flags go to `ouzel bench`, like --report FILE or --locks 4000. Exits with 1
+if a job is lost or repeated.
 """
 
 import subprocess

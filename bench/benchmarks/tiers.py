@@ -1,4 +1,5 @@
-"""Measures tiered storage against its aims. Both sides of a ratio take turns in one run. Exits with 1 if an aim is missed.
+"""Measures tiered storage against its aims. Both sides of a ratio take turns in one run. Exits with 1 if an aim is
+missed.
 
 latency: the p99 of 10 MB/s of produce requests, with uploads and without a bucket.
 latency-with-reader: the same, while a consumer also reads tiered records as fast as it can.

@@ -139,8 +139,8 @@ class SeaweedFs(Program):
 
 
 class FaultyProxy(http.server.ThreadingHTTPServer):
-    """A proxy for a store. Each request waits for `delay` seconds. `fault` is None, "down", "hang", or one of `REFUSALS`.
-    With a file that has a `certificate` and its key, the proxy speaks TLS.
+    """A proxy for a store. Each request waits for `delay` seconds. `fault` is None, "down", "hang", or one of
+    `REFUSALS`. With a file that has a `certificate` and its key, the proxy speaks TLS.
     """
 
     request_queue_size = 256

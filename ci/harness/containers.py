@@ -185,7 +185,9 @@ class Host(Program):
         )
 
     def settle(self, admins, client=None):
-        """Waits until the nodes of these admin ports are in sync with each other. Secure nodes need a client with their token."""
+        """Waits until the nodes of these admin ports are in sync with each other. Secure nodes need a client with their
+        token.
+        """
         for admin in admins:
             self.get(admin, "/ready")
         password = client and client.export("java")["password"]

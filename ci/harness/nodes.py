@@ -244,7 +244,9 @@ class Cluster:
         return output
 
     def rescue(self, *lost):
-        """Asks the first node for the plan of a rescue from the nodes with these ids, and accepts it. Returns the output."""
+        """Asks the first node for the plan of a rescue from the nodes with these ids, and accepts it. Returns the
+        output.
+        """
         shown = self.nodes[0].ask("rescue", *map(str, lost), within_s=brokers.COMMAND_WITHIN_S)[1]
         return self.order("rescue", *lost, "--accept-loss", "--plan", shown.partition("--plan ")[2][:8] or "none")
 

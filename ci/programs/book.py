@@ -1,5 +1,5 @@
-"""Builds the documents into target/book with mdBook, and checks all links and anchors within the site with lychee. Fails if
-docs/SUMMARY.md lacks a page, or if a page for users cites a script of ci/ or the number of a rule.
+"""Builds the documents into target/book with mdBook, and checks all links and anchors within the site with lychee.
+Fails if docs/SUMMARY.md lacks a page, or if a page for users cites a script of ci/ or the number of a rule.
 """
 
 import os

@@ -1,7 +1,7 @@
 """Checks the structure of the workspace: the dependencies between our crates, the imports between the folders and files
-of a crate (ci/programs/circles.py), that `unsafe` is forbidden in every crate except runtime, the features that the client
-turns on in its users' programs, that every path in docs/architecture.md exists, and the documents of guarantees and limits
-(ci/programs/documents.py). Needs cargo.
+of a crate (ci/programs/circles.py), that `unsafe` is forbidden in every crate except runtime, the features that the
+client turns on in its users' programs, that every path in docs/architecture.md exists, and the documents of guarantees
+and limits (ci/programs/documents.py). Needs cargo.
 """
 
 import json

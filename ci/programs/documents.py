@@ -54,7 +54,9 @@ def has_test(file, name):
 
 
 def limit_faults(root):
-    """Yields the numbers in docs/reference/limits.md that differ from their constants, and the limits that the page lacks."""
+    """Yields the numbers in docs/reference/limits.md that differ from their constants, and the limits that the page
+    lacks.
+    """
     sources = [
         *root.glob("broker/*/src/**/*.rs"),
         *root.glob("storage/src/**/*.rs"),

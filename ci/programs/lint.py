@@ -1,6 +1,6 @@
-"""Checks the source: rustfmt, ruff (ci/programs/ruff.toml), licences of all dependencies and crates that are in the build
-in two versions (cargo-deny, ci/programs/deny.toml), ci/deps, the site (tools/book), the workflows (actionlint), and
-clippy with warnings denied. The cheap checks come first. The exit code is 0 only when all hold.
+"""Checks the source: rustfmt, ruff (ci/programs/ruff.toml), licences of all dependencies and crates that are in the
+build in two versions (cargo-deny, ci/programs/deny.toml), ci/deps, the site (tools/book), the workflows (actionlint),
+and clippy with warnings denied. The cheap checks come first. The exit code is 0 only when all hold.
 """
 
 import glob

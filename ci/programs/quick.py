@@ -64,8 +64,8 @@ def base_commit():
     """Returns the merge base with origin/main, or else HEAD~1."""
     head = git("rev-parse", "HEAD").strip()
     base = subprocess.run(["git", "merge-base", "HEAD", "origin/main"], capture_output=True, text=True).stdout.strip()
-    # A merge base that is HEAD itself would leave out the last commit. The first commit of a repository, or of a shallow
-    # clone, has no parent.
+    # A merge base that is HEAD itself would leave out the last commit. The first commit of a repository, or of a
+    # shallow clone, has no parent.
     return base if base not in ("", head) else git("rev-list", "--max-count=2", "HEAD").split()[-1]
 
 

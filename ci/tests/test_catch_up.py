@@ -1,4 +1,6 @@
-"""A node of three falls behind while producers write: with the smallest memory and window of a shard, or with a slow disk."""
+"""A node of three falls behind while producers write: with the smallest memory and window of a shard, or with a slow
+disk.
+"""
 
 import glob
 import itertools

@@ -1,4 +1,5 @@
-"""Runs the programs of docs/getting-started/first-program.md as the page shows them, one after the other, against a real broker.
+"""Runs the programs of docs/getting-started/first-program.md as the page shows them, one after the other, against a
+real broker.
 
 A section of the page has the name of a file, its text, and commands. The last command runs the program, with the
 address of the test's broker. The other commands install a client; the suite uses the one in the cache, and

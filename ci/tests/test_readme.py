@@ -2,8 +2,8 @@
 
 A fenced block marked `sh serve` is one command that is started in the background and must print its ready line. It runs
 in a directory that has only a link to tools/. A block marked `sh install` is then run in this clone, and cargo installs
-into a temporary directory. Both use the same release build. Blocks marked `sh run` are run in order in one shell, in the
-directory of the broker. Blocks marked only `sh` are not run. Uses the default ports if they are free.
+into a temporary directory. Both use the same release build. Blocks marked `sh run` are run in order in one shell, in
+the directory of the broker. Blocks marked only `sh` are not run. Uses the default ports if they are free.
 """
 
 import os

@@ -1,9 +1,9 @@
-"""Runs the bars of docs/reference/benchmarks.md. Prints each as soon as it is known: bar, required, verdict, and measured. Exits 1
-if any falls short or cannot be measured. A round takes each sample of a bar once, so that a change on the machine affects
-both sides of a ratio. Bars that share a sample share their rounds.
+"""Runs the bars of docs/reference/benchmarks.md. Prints each as soon as it is known: bar, required, verdict, and
+measured. Exits 1 if any falls short or cannot be measured. A round takes each sample of a bar once, so that a change on
+the machine affects both sides of a ratio. Bars that share a sample share their rounds.
 
-Uses cores 0 (broker, fio) and 1 (generator). Needs about 15 GB of disk. Installs fio and librdkafka (apt-get) and Apache
-Kafka (Maven) where they are missing, and the stock clients (PyPI, Go modules) for the bars that use them.
+Uses cores 0 (broker, fio) and 1 (generator). Needs about 15 GB of disk. Installs fio and librdkafka (apt-get) and
+Apache Kafka (Maven) where they are missing, and the stock clients (PyPI, Go modules) for the bars that use them.
 """
 
 import contextlib

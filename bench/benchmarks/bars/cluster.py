@@ -1,5 +1,7 @@
 """The samples that compare three nodes with one. Each node has one shard. Nodes and generator share all cores, so the
-rates of comparisons are far below saturation. ci/pytest ci/tests/cluster --bars measures the gaps of a fail-over under load."""
+rates of comparisons are far below saturation. ci/pytest ci/tests/cluster --bars measures the gaps of a fail-over under
+load.
+"""
 
 import collections
 import contextlib

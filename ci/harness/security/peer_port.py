@@ -1,4 +1,6 @@
-"""A stranger at the peer ports, without TLS and without the token. docs/internals/formats/peer-protocol.md has the bytes."""
+"""A stranger at the peer ports, without TLS and without the token. docs/internals/formats/peer-protocol.md has the
+bytes.
+"""
 
 import contextlib
 import socket

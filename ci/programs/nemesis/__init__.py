@@ -1,5 +1,5 @@
-"""Runs real nodes with unequal sizes, each with a network, a disk and a clock of its own, under the load of stock clients:
-producers, consumers, groups, queues, and a compacted topic. One seed draws the faults:
+"""Runs real nodes with unequal sizes, each with a network, a disk and a clock of its own, under the load of stock
+clients: producers, consumers, groups, queues, and a compacted topic. One seed draws the faults:
 
   kill, restart, kill-all   SIGKILL of a minority; SIGTERM, and another number of shards; SIGKILL of all nodes
   pause, hiccups            SIGSTOP for ten seconds; for about a second, five times
@@ -51,8 +51,8 @@ and copy a topic exactly once. Their processes are killed, or paused and replace
 The scenario topic-restore has its own load and faults. It restores a deleted topic, replaces one that the clients have
 created again, and kills a node before a deletion and during a restore.
 
-A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
-takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
+A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five
+minutes takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
 """
 
 import collections

@@ -223,8 +223,8 @@ def clock(cluster, chance):
 
 
 def is_clock_ahead(node, ahead_s):
-    """Returns whether a shard's time of day is this far ahead. DescribeQuorum shows that time as each voter's last fetch.
-    Returns None if another fault keeps the node from responding, or from knowing the metadata leader.
+    """Returns whether a shard's time of day is this far ahead. DescribeQuorum shows that time as each voter's last
+    fetch. Returns None if another fault keeps the node from responding, or from knowing the metadata leader.
     """
     try:
         with wire.Client(node.bootstrap, probes.RESPONSE_S_MAX) as client:

@@ -162,7 +162,9 @@ class History:
                     break
 
     def commits_back(self):
-        """Yields the reads of an offset that was replaced before. A commit with an unknown outcome may apply at any time."""
+        """Yields the reads of an offset that was replaced before. A commit with an unknown outcome may apply at any
+        time.
+        """
         for group, reads in self.committed.items():
             ends = {-1: -math.inf} | {commit.value: commit.ended for commit in self.commits[group]}
             latest = highest_before(self.commits[group], lambda commit: commit.began)

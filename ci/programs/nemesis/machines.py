@@ -135,7 +135,9 @@ class Node(nodes.Node):
         self.damaged_partitions.clear()
 
     def take_snapshot(self):
-        """Copies the blocks of the disk, also while the node runs. The shell thaws the disk even if the suite is killed."""
+        """Copies the blocks of the disk, also while the node runs. The shell thaws the disk even if the suite is
+        killed.
+        """
         script = 'fsfreeze --freeze "$0" || exit; cp --sparse=always "$0.image" "$1"; code=$?; fsfreeze --unfreeze "$0"; exit $code'
         run("setsid", "--fork", "--wait", "sh", "-c", script, self.mount, self.snapshot)
 

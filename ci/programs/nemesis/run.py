@@ -89,8 +89,8 @@ class Run:
         }
 
     def play(self, kinds, seconds, rounds_min, has_moves):
-        """Returns the outcome of a run with faults of these kinds. It goes on after `seconds` if it has had too few rounds,
-        or has not finished its upgrade.
+        """Returns the outcome of a run with faults of these kinds. It goes on after `seconds` if it has had too few
+        rounds, or has not finished its upgrade.
         """
         play_round = self.moving_round if has_moves else self.round
         with self.loaded(), self.judging_anyway():
@@ -337,8 +337,8 @@ class Run:
         self.history.statuses.append(Call(began, time.monotonic(), node.id, is_well))
 
     def heal(self, within_s=WHOLE_WITHIN_S, attend=None):
-        """Starts the nodes that are down, and waits until the cluster is whole. Returns whether it is. `attend` replaces
-        the method of that name.
+        """Starts the nodes that are down, and waits until the cluster is whole. Returns whether it is. `attend`
+        replaces the method of that name.
         """
         attend, failed = attend or self.attend, []
 

@@ -1,8 +1,8 @@
 """The scenario `silent-leader`: measures how long stock clients wait for a leader that is cut off without a reset.
 
-Each row is a producer and a consumer on a topic of their own. The probes write to these topics too, so that the pause of
-a consumer does not depend on its producer. In the last column, the other nodes close their clients' connections once they
-have new leaders, which makes the clients request metadata.
+Each row is a producer and a consumer on a topic of their own. The probes write to these topics too, so that the pause
+of a consumer does not depend on its producer. In the last column, the other nodes close their clients' connections once
+they have new leaders, which makes the clients request metadata.
 """
 
 import contextlib

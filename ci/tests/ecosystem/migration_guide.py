@@ -1,5 +1,5 @@
-"""The steps of docs/guides/migration.md: MirrorMaker 2 moves topics and groups from a secured Apache Kafka into three secured
-nodes, with the shipped file, and `ouzel migration check` proves the result.
+"""The steps of docs/guides/migration.md: MirrorMaker 2 moves topics and groups from a secured Apache Kafka into three
+secured nodes, with the shipped file, and `ouzel migration check` proves the result.
 """
 
 import os

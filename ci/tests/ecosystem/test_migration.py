@@ -189,7 +189,9 @@ def topic(move):
 
 
 def expect(move, fact, findings, *words, **rest):
-    """Checks that the findings which forbid the switch start with these texts. A change takes a moment to reach all nodes."""
+    """Checks that the findings which forbid the switch start with these texts. A change takes a moment to reach all
+    nodes.
+    """
 
     def starts():
         status, found = move.verdict("--keys-max", KEYS_MAX, "--skip-topic", COMPACTED, *words, **rest)

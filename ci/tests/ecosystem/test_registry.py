@@ -73,7 +73,9 @@ def register(subject, schema):
 
 
 def copy_with_text_schema(kafka):
-    """Registers the files of a parcel as text, as Java's serializer does. Copies the parcels with the id of that schema."""
+    """Registers the files of a parcel as text, as Java's serializer does. Copies the parcels with the id of that
+    schema.
+    """
 
     def registered(subject, file, *references):
         text = install.contents(packages.path("applications", file)).replace("package shop;", "package texts;")

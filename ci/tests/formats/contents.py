@@ -136,7 +136,9 @@ def text(data):
 
 
 def by_name(partitions):
-    """Names the partitions. Of the compacted topic, keeps the last record of each key, as compaction may do at any time."""
+    """Names the partitions. Of the compacted topic, keeps the last record of each key, as compaction may do at any
+    time.
+    """
 
     def latest(records):
         return sorted({record[2]: record for record in records}.values())

@@ -167,7 +167,9 @@ def compact(installation, client):
 
 
 def outgrow_journal(client):
-    """Adds enough bytes for the batches so far to reach their segments. Even a clean stop leaves small partitions in the journal."""
+    """Adds enough bytes for the batches so far to reach their segments. Even a clean stop leaves small partitions in
+    the journal.
+    """
     for topic, count in PARTITION_COUNTS.items():
         for partition in range(count):
             error, _ = client.produce(topic, records.build(["filler".ljust(FILLER_BYTES, ".")]), partition)

@@ -78,7 +78,8 @@ def test_a_single_node_keeps_its_users_right_through_failed_upgrades_and_a_resto
     backup = int(re.search(r"created backup (\d+)", release.cli.execute("backup", "create"))[1])
     release.apply("--force-replace", "--server-side=false", users={"old": None})
 
-    # Without waiting for the pod, Helm starts the provisioning Job, which then waits for the node with the wrong values.
+    # Without waiting for the pod, Helm starts the provisioning Job, which then waits for the node with the wrong
+    # values.
     release.apply(
         "--wait=hookOnly",
         "--timeout=20s",

@@ -1,4 +1,6 @@
-"""The alerts of docs/grafana/alerts.yml that nodes and clients cause. test_disks.py and test_capacity.py fire the others."""
+"""The alerts of docs/grafana/alerts.yml that nodes and clients cause. test_disks.py and test_capacity.py fire the
+others.
+"""
 
 import contextlib
 import os

@@ -25,8 +25,8 @@ def received(connection):
 
 
 class Impostor:
-    """A listener that ends TLS, and responds to a dialer's proofs with `respond(offer)`. For each connection, `seen` has
-    the bytes that `respond` has added to those of the dialer, and the dialer's further bytes.
+    """A listener that ends TLS, and responds to a dialer's proofs with `respond(offer)`. For each connection, `seen`
+    has the bytes that `respond` has added to those of the dialer, and the dialer's further bytes.
     """
 
     def __init__(self, identity, respond):

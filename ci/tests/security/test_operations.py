@@ -1,4 +1,6 @@
-"""The life of a secure cluster: it grows, shrinks, loses a disk, and is recovered from one node. Its users and ACLs last."""
+"""The life of a secure cluster: it grows, shrinks, loses a disk, and is recovered from one node. Its users and ACLs
+last.
+"""
 
 import shutil
 

@@ -1,5 +1,5 @@
-"""The procedures of docs/guides/security.md on three secure nodes, with a client that stays up. Each ends with a rolling restart.
-test_migration.py secures a running cluster.
+"""The procedures of docs/guides/security.md on three secure nodes, with a client that stays up. Each ends with a
+rolling restart. test_migration.py secures a running cluster.
 """
 
 import json

@@ -1,5 +1,5 @@
-"""The life of a login: bearer tokens and their expiry, client certificates, changed passwords, and certificates that are
-replaced while clients are connected.
+"""The life of a login: bearer tokens and their expiry, client certificates, changed passwords, and certificates that
+are replaced while clients are connected.
 """
 
 import hmac

@@ -110,7 +110,9 @@ class Drill:
                     )
 
     def judge(self, transactions=(), loops=()):
-        """Checks the tiers and the restores. Call it when the cluster is whole and idle. See `Promises` for the arguments."""
+        """Checks the tiers and the restores. Call it when the cluster is whole and idle. See `Promises` for the
+        arguments.
+        """
         with self.noting("tiers"):
             self.judge_tiers()
         with self.noting("restore"):

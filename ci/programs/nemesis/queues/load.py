@@ -47,8 +47,9 @@ DEATH_SHARE, WORK_S_MAX = 0.02, 0.2
 RESTART_SHARE = 0.03
 # In the poisoned group, one job in so many always crashes its worker, and one always outlasts its lock.
 CRASH_EVERY, HANG_EVERY, HANG_S = 70, 250, 3.5
-# Those jobs turn their neighbours into suspects, which arrive one at a time (rule S9), so the workers fall behind. Stretches of
-# this many offsets therefore alternate with and without them, or the backlog would grow for as long as a soak lasts.
+# Those jobs turn their neighbours into suspects, which arrive one at a time (rule S9), so the workers fall behind.
+# Stretches of this many offsets therefore alternate with and without them, or the backlog would grow for as long as a
+# soak lasts.
 STRETCH_OFFSETS = 1_000
 TURN_S = 0.6
 # Time after the first resets of a firewall in which a deposed leader may have its lease (rule G22).

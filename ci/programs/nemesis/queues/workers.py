@@ -1,4 +1,5 @@
-"""The workers of a queue. Each is a context, whose end is the death of the worker. A worker that cannot go on raises OSError.
+"""The workers of a queue. Each is a context, whose end is the death of the worker. A worker that cannot go on raises
+OSError.
 
 take()                    returns a time before the request, and the jobs that the worker has locked
 acknowledge(deliveries)   sends their verdicts, and returns partition -> error code; an unknown outcome has no entry
@@ -19,7 +20,9 @@ LIBRDKAFKA_S_MAX = 90
 
 
 class WireWorker(wire.Client):
-    """One share session at one node. It asks for all partitions, so it also reaches a node that only believes that it leads."""
+    """One share session at one node. It asks for all partitions, so it also reaches a node that only believes that it
+    leads.
+    """
 
     def __init__(self, node, group, topic_id):
         super().__init__(node.bootstrap, probes.RESPONSE_S_MAX)

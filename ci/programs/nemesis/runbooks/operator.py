@@ -98,9 +98,11 @@ class Operator:
             self.run.history.note("runbooks", f"{when}: {text}")
 
     def ledger_faults(self):
-        """Reads each topic with a new consumer, and then from each node's own replica, since any of them may lead later."""
-        # A new consumer spends most of its time waiting, so those run concurrently. A small node only has memory for one
-        # read through its admin API at a time.
+        """Reads each topic with a new consumer, and then from each node's own replica, since any of them may lead
+        later.
+        """
+        # A new consumer spends most of its time waiting, so those run concurrently. A small node only has memory for
+        # one read through its admin API at a time.
         with concurrent.futures.ThreadPoolExecutor(len(self.ledgers)) as pool:
             consumed = list(pool.map(lambda topic: list(self.consumer_faults(topic)), self.ledgers))
         return [text for texts in (*consumed, *map(self.replica_faults, self.ledgers)) for text in texts]

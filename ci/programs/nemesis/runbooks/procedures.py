@@ -246,8 +246,8 @@ def alter(operator, topic, settings):
 
 
 def switch_off(operator, topic):
-    """Switches tiering off. If the cluster refuses because a replica still needs the tier, returns the offset below which
-    its error says to delete the records first.
+    """Switches tiering off. If the cluster refuses because a replica still needs the tier, returns the offset below
+    which its error says to delete the records first.
     """
 
     def attempt():

@@ -74,7 +74,9 @@ def memory_without_caches(node, page):
 
 
 def descriptors(process):
-    """Returns the counts of descriptors. A node caches open segments, but a deleted one or a second descriptor may be a leak."""
+    """Returns the counts of descriptors. A node caches open segments, but a deleted one or a second descriptor may be a
+    leak.
+    """
     links = names_in(process / "fd", os.readlink)
     cached = set(filter(SEGMENT_FILE.fullmatch, links))
     return count_by_kind(trends.DESCRIPTORS, links) | {trends.OTHER_DESCRIPTORS: len(links) - len(cached)}
@@ -104,7 +106,9 @@ def file_sizes(node):
 
 
 def disk_use(node, sizes):
-    """Returns the space and the number of the files of each kind, and of all. Those include deleted files that are open."""
+    """Returns the space and the number of the files of each kind, and of all. Those include deleted files that are
+    open.
+    """
     disk, found = os.statvfs(node.data), collections.Counter()
     for path, size in sizes.items():
         found.update({f"{trends.DISK}: {kind_of(path)}": size / MIB, f"{trends.FILES}: {kind_of(path)}": 1})

@@ -58,7 +58,9 @@ class Run(overlaps.Run):
             self.measure("idle.jsonl")
 
     def moving_round(self, number, kinds, chance):
-        """Plays a round, and prints its violations. The run goes on after each of them, because it may still find a leak."""
+        """Plays a round, and prints its violations. The run goes on after each of them, because it may still find a
+        leak.
+        """
         known, has_ended = len(self.history.noted), False
         with self.judging_anyway():
             has_ended = super().moving_round(number, kinds, chance)

@@ -17,7 +17,8 @@ THREADS, DISK, FILES = "threads", "disk use, MiB", "files"
 CPU, HOST_LOAD = "CPU, % of a core", "load average of the host, for each core"
 LATENCIES = {api: f"p99 of {api}, ms" for api in ("Produce", "OffsetCommit", "ShareAcknowledge")}
 # The growth from the second quarter to the fourth that counts as a leak. Moves of partitions cause smaller ones.
-# Anonymous memory is there for leaks outside Rust's heap. It includes the allocator's free memory, so it gets more room.
+# Anonymous memory is there for leaks outside Rust's heap. It includes the allocator's free memory, so it gets more
+# room.
 LEAKS = {HEAP: 16, ANONYMOUS: 64, OTHER_DESCRIPTORS: 40, THREADS: 4, DISK: 64, FILES: 200}
 # The report shows any other figure if it grows by this share.
 SHOWN_SHARE = 0.1

@@ -1,7 +1,7 @@
 """Writes and reads records with the serializers of confluent-kafka. Values are lines of JSON on stdin and stdout.
 
-Arguments: the broker, the registry's URL, a topic, and `write` or `read COUNT`. Keys are Avro strings. The values of the
-topic `parcels` are Protobuf, and PYTHONPATH has their classes. Other values are Avro: `write` then takes a schema.
+Arguments: the broker, the registry's URL, a topic, and `write` or `read COUNT`. Keys are Avro strings. The values of
+the topic `parcels` are Protobuf, and PYTHONPATH has their classes. Other values are Avro: `write` then takes a schema.
 """
 
 import json
