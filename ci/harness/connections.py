@@ -126,7 +126,7 @@ class Kafka(wire.Client):
     def scram(self, user, password, acts_as="", version=1, nonce=None, last=None):
         """Logs in with SCRAM-SHA-256. `last` replaces the message with the proof, which stays in `self.proof`."""
         self.handshake("SCRAM-SHA-256", version)
-        header, first = f"n,{'a=' * bool(acts_as)}{acts_as},", f"n={user},r={nonce or os.urandom(12).hex()}"
+        header, first = f"n,{('a=' if acts_as else '')}{acts_as},", f"n={user},r={nonce or os.urandom(12).hex()}"
         challenge = self.step(header + first)
         self.challenge = fields = dict(field.split("=", 1) for field in challenge.split(","))
         salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(fields["s"]), int(fields["i"]))
@@ -141,7 +141,7 @@ class Kafka(wire.Client):
 
     def bearer(self, token, acts_as=""):
         self.handshake("OAUTHBEARER")
-        if self.step(f"n,{'a=' * bool(acts_as)}{acts_as},\1auth=Bearer {token}\1\1"):
+        if self.step(f"n,{('a=' if acts_as else '')}{acts_as},\1auth=Bearer {token}\1\1"):
             self.step("\1")
         return self
 

@@ -40,7 +40,11 @@ def has(versions, version):
 def request(api, version, fields, client_id="suites"):
     """Returns the header and the body of a request. A missing field has its default, and an unknown one is ignored."""
     layout = Layout(f"{api}Request", version)
-    header = struct.pack(">hhi", layout.schema["apiKey"], version, 1) + text(client_id) + b"\0" * layout.is_flexible
+    header = (
+        struct.pack(">hhi", layout.schema["apiKey"], version, 1)
+        + text(client_id)
+        + (b"\0" if layout.is_flexible else b"")
+    )
     return header + layout.structure(layout.schema["fields"], fields)
 
 
@@ -163,7 +167,7 @@ class Layout:
         return (
             b"\xff"
             if value is None
-            else b"\1" * self.is_nullable(field) + self.structure(self.parts(field, kind), value)
+            else (b"\1" if self.is_nullable(field) else b"") + self.structure(self.parts(field, kind), value)
         )
 
     def length(self, value, form):

@@ -184,7 +184,7 @@ def feature_faults(package):
     for used in package["dependencies"]:
         if used["kind"] == "dev":
             continue
-        features = {*used["features"], *["default"] * (used["uses_default_features"] and not used.get("path"))}
+        features = {*used["features"], *(["default"] if used["uses_default_features"] and not used.get("path") else [])}
         for feature in sorted(features.difference(HARMLESS_FEATURES.get(used["name"], "").split())):
             yield f"{package['name']} turns on {used['name']}/{feature} for its users: see HARMLESS_FEATURES"
 

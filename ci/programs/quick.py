@@ -103,8 +103,8 @@ def main():
         if any(path.startswith(member + "/") for path in changed)
     ]
     packages, left_out = " ".join(package for package, _, _ in found), [test for _, _, tests in found for test in tests]
-    targets = [word for _, words, _ in found for word in words if word != "--lib"] + ["--lib"] * any(
-        "--lib" in words for _, words, _ in found
+    targets = [word for _, words, _ in found for word in words if word != "--lib"] + (
+        ["--lib"] if any("--lib" in words for _, words, _ in found) else []
     )
     # `--lib` builds the unit tests of all crates, and two crates can have tests of the same name.
     tests = [

@@ -69,8 +69,8 @@ def run(results, binary, directory, asked):
 
 def report(count, ours, theirs):
     def cell(figures, name):
-        return f"{figures[name]:,.2f}" + f", {figures[name] / figures[PLAIN]:.1f} x plain" * (
-            name in TRANSACTION.values()
+        return f"{figures[name]:,.2f}" + (
+            f", {figures[name] / figures[PLAIN]:.1f} x plain" if name in TRANSACTION.values() else ""
         )
 
     rows = [[name, cell(ours, name), cell(theirs, name), f"{ours[name] / theirs[name]:.2f} x"] for name in ours]

@@ -159,7 +159,7 @@ class Run:
         kept = self.check()
         sent = sum(len(log.records) for log in self.ledgers)
         moment = f"while it compacted partition {int(hit, 16)}" if hit else "between compactions"
-        return f"killed {moment}{', and in its start' * is_killed_twice}; shard count {self.broker.shards}; {kept} of {sent} records are left"
+        return f"killed {moment}{(', and in its start' if is_killed_twice else '')}; shard count {self.broker.shards}; {kept} of {sent} records are left"
 
     def check(self):
         """Checks all partitions once everything is acknowledged. Returns the number of records in them."""

@@ -107,8 +107,8 @@ class ChangingGroup(Group):
         """Begins a change that leads to a rebalance, or no change. Returns its description."""
         there = self.staying()
         ways = ["steady"]
-        ways += ["join"] * (len(there) < MEMBERS_MAX)
-        ways += ["leave", "member killed"] * (len(there) > MEMBERS_MIN)
+        ways += ["join"] if len(there) < MEMBERS_MAX else []
+        ways += ["leave", "member killed"] if len(there) > MEMBERS_MIN else []
         way = self.chance.choice(ways)
         if way == "join":
             return f"{self.join()} joins"

@@ -23,7 +23,10 @@ def test_workers_get_retries_in_the_order_of_each_key(testbed, new_queue, librar
     queue = new_queue({ORDER: "key", BACKOFF_MS: 50})
     workers = Workers(testbed, queue)
     workers.start(library, 3)
-    jobs = [{"key": str(offset % KEY_COUNT), "value": str(offset) + "!" * (offset % 7 == 0)} for offset in range(250)]
+    jobs = [
+        {"key": str(offset % KEY_COUNT), "value": str(offset) + ("!" if offset % 7 == 0 else "")}
+        for offset in range(250)
+    ]
     for index, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
         workers.produce(jobs[50 * index :][:50], codec)
     workers.wait_for((len(jobs), 0), queue.progress)

@@ -255,7 +255,7 @@ class Filled(schemas.Layout):
         header = (
             struct.pack(">hhi", self.schema["apiKey"], self.version, 1)
             + schemas.text("suites")
-            + b"\0" * self.is_flexible
+            + (b"\0" if self.is_flexible else b"")
         )
         return Costly(f"{self.api}: {name}", framed(header + self.row(self.schema["fields"], ())))
 
@@ -274,8 +274,8 @@ class Filled(schemas.Layout):
         encode = lambda field: (
             self.array(field, (*at, field["name"])) if field["type"].startswith("[]") else self.cell(field, at)
         )
-        return (
-            b"".join(encode(field) for field in self.present(fields) if "tag" not in field) + b"\0" * self.is_flexible
+        return b"".join(encode(field) for field in self.present(fields) if "tag" not in field) + (
+            b"\0" if self.is_flexible else b""
         )
 
     def array(self, field, at):

@@ -193,7 +193,7 @@ class Producer:
         """Returns the failures."""
         unsent = self.producer.flush(30)
         self.producer = None
-        return [str(fault) for fault in self.faults[:3]] + [f"{unsent} records are not sent"] * bool(unsent)
+        return [str(fault) for fault in self.faults[:3]] + ([f"{unsent} records are not sent"] if unsent else [])
 
 
 def test_the_rules_map_a_client_certificate_to_its_user(deployment, node, ca):

@@ -26,7 +26,7 @@ def test_a_broker_starts_and_frees_space_on_a_full_disk(testbed, shards):
     node.create("kept", partitions)
     assert node.errors("kept", partitions, RECORD_BYTES) == {0}
     for topic in ("cut", "deleted", "expired"):
-        node.create(topic, partitions, *["segment.bytes=1048576"] * (topic == "expired"))
+        node.create(topic, partitions, *(["segment.bytes=1048576"] if topic == "expired" else []))
     produce_until_refused(node, "cut", partitions)
 
     before = node.counts("cut", partitions)

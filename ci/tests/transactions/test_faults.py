@@ -295,7 +295,7 @@ def test_a_batch_that_races_the_end_shares_its_fate(client, new_client, new_prod
             producer.sequences[topic, partition] += is_acknowledged
         if way == "commit":
             expected[0].append(str(number))
-            expected[partition] += [str(number)] * is_acknowledged
+            expected[partition] += [str(number)] if is_acknowledged else []
     found = [client.settled(topic, partition) for partition in range(3)]
     assert found == expected, f"the values, after the errors {codes[::3]} in the commits"
 

@@ -89,7 +89,7 @@ class Scenario:
 
     def expect_outcome(self):
         found = [self.client.settled(self.topic, partition) for partition in PARTITIONS]
-        first = [one for value in self.values for one in [value, *["more"] * (self.kind == "open, commit")]]
+        first = [one for value in self.values for one in [value, *(["more"] if self.kind == "open, commit" else [])]]
         assert found == [first, self.values, self.values]
         assert self.client.stable_offset(self.group, self.topic) == self.offset
 

@@ -98,7 +98,7 @@ def removed(operator, chance):
     if is_old:
         node.restore_snapshot()
     node.spawn()
-    yield Fault(f"it returns{' on its snapshot' * is_old}", [node.id], away=[], hold_s=1, is_visible=False)
+    yield Fault(f"it returns{(' on its snapshot' if is_old else '')}", [node.id], away=[], hold_s=1, is_visible=False)
 
 
 @contextlib.contextmanager

@@ -64,7 +64,7 @@ class Run(overlaps.Run):
             with moves.join(self.cluster, chance):
                 self.probes.watch_new_nodes()
         node, is_dead = chance.choice(self.cluster.nodes), chance.random() < 0.5
-        print(f"{time.monotonic() - self.began:4.0f} s  node {node.id} is {'killed and ' * is_dead}removed")
+        print(f"{time.monotonic() - self.began:4.0f} s  node {node.id} is {('killed and ' if is_dead else '')}removed")
         node.take_snapshot()
         if is_dead:
             node.end()

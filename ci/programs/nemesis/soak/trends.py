@@ -53,7 +53,7 @@ class Trends:
         return [
             ["median", "node", *(f"quarter {number + 1}" for number in range(QUARTERS)), "grows"],
             *(
-                [name, str(node), *(f"{value:,.1f}" for value in medians), "yes" * self.is_shown(node, name)]
+                [name, str(node), *(f"{value:,.1f}" for value in medians), ("yes" if self.is_shown(node, name) else "")]
                 for name in self.names()
                 for node in self.veterans
                 if (medians := self.medians(node, name))

@@ -124,7 +124,7 @@ class Incident:
         return json.loads(self.order(*self.restore_words()))
 
     def restore_words(self):
-        return ["backup", "restore", "--topic", self.topic, "--json", *["--replace"] * self.is_recreated]
+        return ["backup", "restore", "--topic", self.topic, "--json", *(["--replace"] if self.is_recreated else [])]
 
     def finish(self):
         """Lets the applications work on the restored topic until they are done, and reads what the topics have."""
