@@ -54,6 +54,8 @@ impl Replica {
                     || (message.is_leadership_transfer
                         && self.is_transfer_current(message.term - 1, message.transfer_deadline_ms))
             }
+            // We only ask for votes once our log is flushed, and raft-rs panics if it wins an election before that.
+            RaftKind::VoteResponse => message.reject || self.raw_node.raft.raft_log.persisted == self.last(),
             _ => true,
         }
     }

@@ -127,6 +127,12 @@ impl Replica {
                 self.min_matched = 0;
             }
 
+            // No leader proposes its own removal, but a forged entry can, and raft-rs would then panic (rule G26).
+            let raft = &mut self.raw_node.raft;
+            if raft.state != StateRole::Follower && raft.prs().get(raft.id).is_none() {
+                raft.become_follower(raft.term, raft::INVALID_ID);
+            }
+
             // Follow up with a no-op, because that makes the followers store their commit index. Until they do, a
             // restart brings back the old members, who may have no majority. If a leadership transfer blocks the no-op,
             // the successor's first entry has the same effect.

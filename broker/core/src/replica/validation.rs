@@ -72,7 +72,8 @@ fn is_well_formed(message: &RaftMessage) -> bool {
         (RaftKind::Snapshot, None) => false,
         _ => has_no_content,
     };
-    (1..NUMBER_END).contains(&message.term) && message.index < NUMBER_END && has_valid_content
+    let has_valid_indexes = message.index < NUMBER_END && message.reject_hint < NUMBER_END;
+    (1..NUMBER_END).contains(&message.term) && has_valid_indexes && has_valid_content
 }
 
 /// Returns the term of the entry that precedes an append, followed by the terms of its entries.

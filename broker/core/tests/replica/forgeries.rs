@@ -65,7 +65,7 @@ fn a_set_elects_a_leader_after_a_heartbeat_with_the_highest_term() {
 #[test]
 fn no_message_in_the_name_of_a_member_causes_a_panic() {
     Mutation::MessagesNotScreened.assert_caught_by(|| {
-        for seed in 0..600 {
+        for seed in 0..21_000 {
             println!("seed {seed}");
             let rng = &mut SmallRng::seed_from_u64(seed);
             let mut set = if rng.random() { Set::of_three() } else { Set::without_window() };
