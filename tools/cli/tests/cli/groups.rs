@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
+use tokio::signal::unix;
 
 use crate::common::{Broker, RunningCommand, assert_refused, directory, ouzel, run, stdout_of, words};
 
@@ -201,6 +202,10 @@ fn an_operator_removes_a_member_that_has_crashed() {
 
 #[test]
 fn a_member_leaves_its_group_on_each_signal_and_when_its_reader_has_gone() {
+    // Under nohup, the member would ignore SIGHUP like we do. Children don't inherit a handler, so we install one.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().expect("a runtime");
+    let _hangup = runtime.block_on(async { unix::signal(unix::SignalKind::hangup()) }).expect("a handler");
+
     let directory = directory();
     let broker = with_records(&directory);
     for signal in [Some(Signal::INT), Some(Signal::TERM), Some(Signal::HUP), None] {
