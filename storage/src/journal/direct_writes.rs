@@ -130,10 +130,11 @@ impl Journal {
         state.search.hinted_index > state.search.searched_index
     }
 
-    /// Searches the next part of the queue for direct writes. The caller must finish or abandon them before the next
-    /// commit is built.
+    /// Searches the next part of the queue for direct writes. The caller must finish or drop them before the next
+    /// commit is built. The batches of a dropped one go through the journal, and are not searched again.
     pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> DirectWriteCandidates {
         let state = &mut *self.state.borrow_mut();
+        // Don't search again until the references from the last search are in commits.
         if state.search.saved_bytes > 0 {
             return DirectWriteCandidates::default();
         }
@@ -146,7 +147,8 @@ impl Journal {
         state.search.searched_index = state.queued_index;
         state.search.set_batch_bytes.clear();
 
-        // Collect a run of batches for each partition. A new segment or any other kind of entry ends the run.
+        // Collect a run of batches for each partition. A new segment, a partly committed batch or any other kind of
+        // entry ends the run.
         for indexed in state.queue.range(first..) {
             let IndexedEntry { index, entry, sent_bytes, .. } = indexed;
             if bytes >= SEARCH_BYTES_MAX {
@@ -159,9 +161,9 @@ impl Journal {
             let Some(partition) = &entry.partition else { continue };
             let id = entry.header.partition;
             let segment_base = entry.header.segment_base;
-            let is_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
+            let is_whole_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
             match open_runs.get_mut(&id) {
-                _ if !is_batch => direct_writes.extend(open_runs.remove(&id)),
+                _ if !is_whole_batch => direct_writes.extend(open_runs.remove(&id)),
                 Some(direct) if direct.segment_base == segment_base => {
                     direct.end = entry.end;
                     direct.indexes.push(*index);

@@ -8,7 +8,8 @@
 //! - Commits that only hold batches at the level `written` share a later fdatasync, which is timed to finish within
 //!   their flush interval.
 //!
-//! A failed write or fdatasync poisons the log.
+//! Before a commit, large batches may go straight into their segments (`direct.rs`). A failed write or fdatasync
+//! poisons the log.
 //!
 //! On a disk that serves writes in parallel (`journal/overlap.rs`), extra tasks write self-syncing commits while the
 //! loop's own is in flight, but commits still take effect in order. On a device that throttles, the commits of all
@@ -133,11 +134,12 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
         core.shard.spawn(overlap_loop(core.clone(), order.clone()));
     }
 
-    // This task is on every producer's critical path.
+    // Run this task before others, because every producer waits for it.
     core.shard.prefer(true);
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
     let mut last_commit_at = core.shard.now();
+    // The watch lets replicas stop acknowledging early when the disk stalls.
     let watched = core.config.disk_watch.add_writer();
 
     loop {
@@ -149,6 +151,7 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
         }
 
         let result = match step {
+            // Overlapping writes are still in flight, so wait for them to complete.
             Step::Stop if order.landed.get() < order.built.get() => {
                 order.landed_changed.notified().await;
                 continue;
@@ -163,11 +166,11 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                 continue;
             }
             Step::Sync => sync(&core, &mut unsynced).await,
-            Step::NextFile => prepare(&core, &order, &mut unsynced).await,
+            Step::NextFile => write_directly_and_switch_file(&core, &order, &mut unsynced).await,
             Step::Commit => {
                 let mut result = wait_for_turn(&core, &mut unsynced).await;
                 if result.is_ok() {
-                    result = prepare(&core, &order, &mut unsynced).await;
+                    result = write_directly_and_switch_file(&core, &order, &mut unsynced).await;
                 }
                 if result.is_ok() {
                     order.may_overlap.set(commits_in_flight > 1 && !core.pacer.is_pacing());
@@ -350,7 +353,11 @@ async fn wait_for_turn(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Resul
 
 /// Does the direct writes that must precede the next commit. Then switches to the next journal file if the current one
 /// is too full, because a commit never spans two files.
-async fn prepare(core: &Rc<Core>, order: &CommitOrder, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
+async fn write_directly_and_switch_file(
+    core: &Rc<Core>,
+    order: &CommitOrder,
+    unsynced: &mut UnsyncedEntries,
+) -> Result<(), StorageError> {
     if core.journal.may_have_direct_writes() {
         let direct_writes = plan_direct_writes(core);
         if !direct_writes.is_empty() {

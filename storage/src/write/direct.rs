@@ -5,7 +5,7 @@
 //! durable yet. They count as part of the segment only after the reference is durable and a write-back task has noted
 //! their checksums.
 //!
-//! `replicated.rs` plans the direct writes of replicas, whose batches are not in their partitions yet.
+//! `direct/replicated.rs` plans the direct writes of replicas, whose batches are not in their partitions yet.
 
 mod replicated;
 
@@ -41,6 +41,8 @@ pub(crate) enum PlannedWrite {
 pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
     let DirectWriteCandidates { direct_writes, set_batches } = core.journal.find_direct_writes(&core.config);
     let mut set_writes = AdjacentBatches::find(core, set_batches);
+    // Checkpoints must be able to list these writes even on a full disk. This only raises the reserve's target, so an
+    // early return has nothing to undo.
     if !set_writes.is_empty()
         && !core.reserve_for_replicated_writes(entry_bytes(set_writes.iter().flat_map(AdjacentBatches::direct_writes)))
     {
@@ -53,8 +55,8 @@ pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
         .chain(set_writes.iter().map(|batches| batches.location().bytes))
         .sum();
 
-    // Use the journal if there is too little to pay for an extra sync, if the disk is full, or if opening another
-    // segment would force many others to be synced and closed.
+    // Use the journal if there is too little to pay for an extra sync (twice the minimum for one write), if the disk is
+    // full, or if opening another segment would force many others to be synced and closed.
     if bytes / 2 < core.config.direct_write_bytes_min
         || core.space.is_full()
         || !core.segments.crowding_out().is_empty()
@@ -62,6 +64,7 @@ pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
         return Vec::new();
     }
 
+    // Register each write. One that conflicts with an existing direct write goes through the journal instead.
     let set_writes = set_writes.into_iter().filter(|batches| core.sets.direct_writes.add(batches.direct_writes()));
     direct_writes.into_iter().map(PlannedWrite::Partition).chain(set_writes.map(PlannedWrite::ReplicaSet)).collect()
 }

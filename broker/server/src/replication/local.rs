@@ -184,23 +184,24 @@ impl LocalReplica {
     /// Advances the replica's timers, and does the periodic housekeeping.
     ///
     /// `has_metadata` says that the node is following a current metadata leader, without which it is unfit to lead
-    /// partitions. `records_differ` says that a comparison has flagged one of this replica's partitions.
+    /// partitions. `records_differ` says that one of this replica's partitions has other records than its peers.
     pub(crate) fn tick(&self, has_metadata: bool, records_differ: bool) {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
 
-        self.log_recovery();
+        self.report_recovery_changes();
         self.log_early_ack_loss();
         self.forget_old_readers();
         self.early_acks.trim(self.state().applied());
         let busy_since_ms = self.store.disk_busy_since().map(|since| since.as_nanos() / 1_000_000);
         self.replica.borrow_mut().set_disk_busy_since(busy_since_ms);
 
-        // A slow link should neither start an election nor time out an entry, so it stops those timers.
+        // On a follower whose link to the leader is congested, late heartbeats must not start an election.
         if self.is_leader_delayed() {
             return;
         }
+        // On a leader, proposals must not time out while their entries are still crossing a slow link.
         if !self.state().waits_for_links() {
             self.proposals.borrow_mut().tick();
         }
@@ -223,7 +224,9 @@ impl LocalReplica {
         }
     }
 
-    fn log_recovery(&self) {
+    /// Logs when this replica starts or finishes recovering from lost writes, and when the other voters' responses show
+    /// that a majority is recovering.
+    fn report_recovery_changes(&self) {
         let set = self.config.set.0;
         let has_recovering_majority = self.state().has_found_recovering_majority();
         let had_recovering_majority = self.had_recovering_majority.replace(has_recovering_majority);
