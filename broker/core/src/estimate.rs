@@ -31,7 +31,7 @@ struct Sample {
 }
 
 impl Pace {
-    /// Notes the present state, and returns the estimate without its blockers.
+    /// Notes the current state, and returns the estimate without its blockers.
     pub fn note(&mut self, now_ms: u64, copies: &CopyProgress, begun_count: usize, move_count: usize) -> MoveEstimate {
         let last = self.samples.back().copied();
         if last.is_none_or(|last| now_ms >= last.at_ms + SAMPLE_MS) {
