@@ -1,4 +1,4 @@
-"""Reads in a rack (docs/guides/follower-fetching.md), moves with obstacles, and added cores (docs/guides/scaling.md)."""
+"""Reads in a rack (docs/guides/follower-fetching.md), interrupted moves, and added cores (docs/guides/scaling.md)."""
 
 import collections
 import concurrent.futures

@@ -113,7 +113,7 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usiz
         Some(refusal) = refused.recv() => Err(refusal),
         loss = until_loss(&producer) => Ok(Err(loss.into())),
         sent = send_records(args, &producer, count, &bar, refusals, deliveries) => Ok(sent),
-        () = tell_of_obstacles(&producer, &bar, json) => unreachable!("it looks for ever"),
+        () = report_stalls(&producer, &bar, json) => unreachable!("it never returns"),
     };
     bar.finish_and_clear();
     let error = match outcome {
@@ -181,7 +181,7 @@ async fn send_records(
         sent.bytes += (bytes[0] + bytes[1]) as u64;
         if number.is_multiple_of(DRAW_EVERY) {
             bar.set_position(number);
-            // Lets the other futures run, which report refusals and obstacles. Lines may arrive without a pause.
+            // Input may arrive without a pause, so yield to the futures that report rejected records and stalls.
             yield_now().await;
         }
     }
@@ -325,15 +325,15 @@ fn unless_aborted(args: &ProduceArgs, words: String) -> String {
     if args.transactional_id.is_some() { String::new() } else { words }
 }
 
-/// Prints why lines have to wait, once for each interruption.
-async fn tell_of_obstacles(producer: &Sink<'_>, bar: &ProgressBar, json: bool) {
+/// Prints the error that the producer keeps retrying, once for each stall. Never returns.
+async fn report_stalls(producer: &Sink<'_>, bar: &ProgressBar, json: bool) {
     let mut since = None;
     let mut is_reported = false;
     loop {
         match producer.statistics().last_error {
             None => (since, is_reported) = (None, false),
-            Some(obstacle) if !is_reported && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
-                let line = format!("waiting until this error clears: {obstacle}");
+            Some(error) if !is_reported && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
+                let line = format!("waiting until this error clears: {error}");
                 bar.suspend(|| print_note(&if json { json!({ "warning": line }).to_string() } else { line }));
                 is_reported = true;
             }

@@ -86,7 +86,8 @@ impl Waiting<'_> {
         tokio::join!(report_read_errors(progress, json), self.explain_silence(progress, json));
     }
 
-    /// Prints each new obstacle. A terminal is also told once that there are no new records. Never returns.
+    /// Prints why the consumer is waiting, whenever the reason changes. On a terminal, it also says once that there are
+    /// no new records. Never returns.
     async fn explain_silence(&self, progress: &Progress, json: bool) {
         let is_terminal = std::io::stderr().is_terminal();
         let silence = if is_terminal { SILENCE } else { SILENCE_OF_SCRIPT };
@@ -95,11 +96,11 @@ impl Waiting<'_> {
         loop {
             sleep(LOOK_EVERY).await;
             let Some(since) = progress.waits_since.get().filter(|since| since.elapsed() >= silence) else { continue };
-            // The consumer reports a lasting error itself.
-            let obstacle = self.obstacle().await.unwrap_or_default();
+            // Ignore errors here, because the consumer reports those that persist.
+            let reason = self.wait_reason().await.unwrap_or_default();
             let status = progress.fetch_status.borrow().clone();
             let is_starting = matches!(status, FetchStatus::Starting);
-            let obstacle = obstacle.or_else(|| match status {
+            let reason = reason.or_else(|| match status {
                 FetchStatus::Retrying(error) => Some(retrying(&error)),
                 FetchStatus::Behind => {
                     Some("waiting for the broker, which has more records but is slow to send them".to_owned())
@@ -107,43 +108,44 @@ impl Waiting<'_> {
                 FetchStatus::Starting | FetchStatus::CaughtUp => None,
             });
             if progress.waits_since.get() == Some(since) && progress.read_error().is_none() {
-                let line = match &obstacle {
-                    Some(obstacle) => Some(obstacle.as_str()).filter(|_| told.as_ref() != Some(obstacle)),
+                let line = match &reason {
+                    Some(reason) => Some(reason.as_str()).filter(|_| told.as_ref() != Some(reason)),
                     None if is_starting => None,
                     None => std::mem::take(&mut may_tell_of_end).then(|| self.at_end(progress.printed.get())),
                 };
                 if let Some(line) = line {
                     print_warning(line, json);
                 }
-                told = obstacle;
+                told = reason;
             }
             sleep(if is_starting { silence } else { SEARCH_EVERY }).await;
         }
     }
 
-    /// Returns the first reason that keeps existing records from the consumer.
-    async fn obstacle(&self) -> Result<Option<String>, ClientError> {
+    /// Asks the cluster why records may not be reaching the consumer, and returns the first reason that it finds.
+    async fn wait_reason(&self) -> Result<Option<String>, ClientError> {
         let Some(mut topics) = in_time(self.admin.list_topics()).await? else {
             return Ok(Some(format!("waiting for a broker to respond; {STATUS}")));
         };
         if let Some((group, id)) = self.args.group.as_ref().zip(self.member_id.as_ref())
-            && let Some(obstacle) = self.obstacle_of_member(group, id).await?
+            && let Some(reason) = self.member_wait_reason(group, id).await?
         {
-            return Ok(Some(obstacle));
+            return Ok(Some(reason));
         }
         topics.retain(|(topic, ..)| self.selection.has(topic));
         if topics.is_empty() {
             return Ok(Some("waiting for a topic, because all selected topics were deleted".to_owned()));
         }
         for (topic, _, count) in topics {
-            if let Some(obstacle) = self.obstacle_of_topic(&topic, count).await? {
-                return Ok(Some(obstacle));
+            if let Some(reason) = self.topic_wait_reason(&topic, count).await? {
+                return Ok(Some(reason));
             }
         }
         Ok(None)
     }
 
-    async fn obstacle_of_member(&self, group: &str, id: &str) -> Result<Option<String>, ClientError> {
+    /// Returns why this member of a group is still waiting for partitions, if it is.
+    async fn member_wait_reason(&self, group: &str, id: &str) -> Result<Option<String>, ClientError> {
         let Some(described) = in_time(self.admin.describe_group(group)).await? else {
             return Ok(Some(format!("waiting for the coordinator of group {group}; {STATUS}")));
         };
@@ -160,7 +162,8 @@ impl Waiting<'_> {
         Ok(Some(format!("waiting for partitions in group {group}: {reason}; see `ouzel group describe {group}`")))
     }
 
-    async fn obstacle_of_topic(&self, topic: &str, count: u32) -> Result<Option<String>, ClientError> {
+    /// Returns a reason if one of the topic's leaders does not respond, or if an open transaction holds back records.
+    async fn topic_wait_reason(&self, topic: &str, count: u32) -> Result<Option<String>, ClientError> {
         let only = &self.args.partitions;
         let partitions = (0..count).filter(|partition| only.is_empty() || only.contains(partition));
         let wanted: Vec<_> = partitions.map(|partition| (PartitionIndex(partition), OffsetSpec::Latest)).collect();

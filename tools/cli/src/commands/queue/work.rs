@@ -132,15 +132,15 @@ impl Worker<'_> {
                     left -= 1;
                 }
                 () = sleep_until(idle_since + idle_timeout), if args.idle_timeout.is_some() && running.is_empty() => {
-                    // A queue that cannot be reached must not pass for an empty one.
+                    // Fail if the queue is unreachable, so that nobody mistakes it for an empty one.
                     return self.queue.last_error().map_or(Ok(()), |error| Err(error.into()));
                 }
                 _ = checks.tick() => {
-                    let obstacle = self.queue.last_error();
-                    if let Some(error) = obstacle.as_ref().filter(|_| !is_stalled) {
+                    let last_error = self.queue.last_error();
+                    if !is_stalled && let Some(error) = &last_error {
                         warn(&format!("cannot fetch jobs, and will keep trying: {error}"), json);
                     }
-                    is_stalled = obstacle.is_some();
+                    is_stalled = last_error.is_some();
                 }
             }
         }
