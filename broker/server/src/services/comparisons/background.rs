@@ -72,8 +72,8 @@ async fn try_compare(state: &Rc<ShardState>, at: PartitionRef) -> bool {
     }
 
     let outcome = Replicas { is_background: true, ..replicas }.compare(&Cell::new(0)).await;
-    if let Some(obstacle) = &outcome.obstacle {
-        tracing::debug!(shard = state.index.0, ?at, %obstacle, "replicas were not compared");
+    if let Some(reason) = &outcome.stop_reason {
+        tracing::debug!(shard = state.index.0, ?at, %reason, "replicas were not compared");
     }
-    outcome.obstacle.is_none()
+    outcome.stop_reason.is_none()
 }

@@ -62,13 +62,14 @@ impl StopReason {
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) differences: Vec<Difference>,
-    pub(crate) obstacle: Option<StopReason>,
+    /// Why the comparison did not finish, or why a replica could not be told its result.
+    pub(crate) stop_reason: Option<StopReason>,
 }
 
 impl Outcome {
     /// Returns whether all replicas were compared, and agree.
     pub(crate) fn is_agreed(&self) -> bool {
-        self.differences.is_empty() && self.obstacle.is_none()
+        self.differences.is_empty() && self.stop_reason.is_none()
     }
 }
 
@@ -123,7 +124,7 @@ impl Replicas {
         }
 
         let sent = join_all(verdicts).await;
-        Outcome { obstacle: marked.err().or_else(|| sent.into_iter().find_map(Result::err)), differences }
+        Outcome { stop_reason: marked.err().or_else(|| sent.into_iter().find_map(Result::err)), differences }
     }
 
     /// Returns the replicas whose logs start later than another one, although the tier does not have the records in
@@ -157,7 +158,7 @@ impl Replicas {
 
     /// Returns whether some replicas differ, and at least one is left for them to copy from.
     pub(crate) fn can_repair(&self, outcome: &Outcome) -> bool {
-        outcome.obstacle.is_none() && (1..self.nodes.len()).contains(&outcome.differences.len())
+        outcome.stop_reason.is_none() && (1..self.nodes.len()).contains(&outcome.differences.len())
     }
 
     /// Tells the replicas that differ to replace these offsets, which they then do in the background.

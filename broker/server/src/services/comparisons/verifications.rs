@@ -204,7 +204,7 @@ impl Verification {
             partition: at.partition.0,
             differences: outcome.differences.iter().map(NodeDifference::from).collect(),
             late_starts: late_starts.iter().map(NodeDifference::from).collect(),
-            not_compared: outcome.obstacle.map(|reason| reason.to_string()),
+            not_compared: outcome.stop_reason.map(|reason| reason.to_string()),
             can_repair,
             is_repaired,
         });
@@ -217,14 +217,14 @@ impl Verification {
         loop {
             let mut outcome = self.compare(&replicas).await;
             let mut late_starts = Vec::new();
-            if outcome.obstacle.is_none() && replicas.nodes.len() > 1 {
+            if outcome.stop_reason.is_none() && replicas.nodes.len() > 1 {
                 match replicas.late_starts().await {
                     Ok(late) => late_starts = late,
-                    Err(reason) => outcome.obstacle = Some(reason),
+                    Err(reason) => outcome.stop_reason = Some(reason),
                 }
             }
 
-            if outcome.obstacle.is_some() {
+            if outcome.stop_reason.is_some() {
                 let current = Replicas::of_any_count(&self.state, at)?;
                 if current.nodes != replicas.nodes {
                     replicas = current;
@@ -272,12 +272,12 @@ impl Verification {
     /// Compares a partition, unless one of its nodes has failed for too many others.
     async fn compare(&self, replicas: &Replicas) -> Outcome {
         if let Some(reason) = self.reason_to_skip(replicas) {
-            return Outcome { differences: Vec::new(), obstacle: Some(reason) };
+            return Outcome { differences: Vec::new(), stop_reason: Some(reason) };
         }
 
         let outcome = replicas.compare(&self.read_bytes).await;
         let mut failing_nodes = self.failing_nodes.borrow_mut();
-        if let Some(reason) = &outcome.obstacle
+        if let Some(reason) = &outcome.stop_reason
             && let Some(node) = reason.node()
         {
             failing_nodes.entry(node).or_insert(FailureStreak { first_reason: reason.clone(), count: 0 }).count += 1;
