@@ -20,10 +20,11 @@ use crate::limits::{ADMIN_TASK_MS_MAX, TRANSACTION_COUNT_MAX, TRANSACTION_REQUES
 pub const UNFINISHED_PHASES: &[TransactionPhase] =
     &[TransactionPhase::Ongoing, TransactionPhase::PrepareCommit, TransactionPhase::PrepareAbort];
 
-/// Returns whether a transaction in this phase may hold back consumers.
+/// Returns whether a transaction in this phase may hold back consumers. We have to assume that it may if the phase
+/// comes from a later version.
 #[must_use]
 pub fn is_unfinished(phase: TransactionPhase) -> bool {
-    UNFINISHED_PHASES.contains(&phase)
+    phase == TransactionPhase::Unknown || UNFINISHED_PHASES.contains(&phase)
 }
 
 /// Lists the unfinished transactions whose ids the client may describe, the oldest first.
