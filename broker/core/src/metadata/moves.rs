@@ -41,8 +41,7 @@ pub struct Move {
 }
 
 /// The state of a move.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
-#[strum(serialize_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The move waits for its turn. The new nodes have no replica, or drop an old one.
     Queued,

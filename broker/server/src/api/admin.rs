@@ -66,8 +66,7 @@ struct SharedState {
 }
 
 /// The phase of the broker's life.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
-#[strum(serialize_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The broker is recovering.
     Starting,
