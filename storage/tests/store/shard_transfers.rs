@@ -7,8 +7,9 @@ use std::path::Path;
 use std::rc::Rc;
 
 use ouzel_protocol::{Incarnation, Offset, PartitionId, ShardIndex, parse_header};
-use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+use ouzel_runtime::{ALIGN, Shard};
+use ouzel_storage::format::commit::{EntryKind, parse_commit};
 use ouzel_storage::{
     AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, Store, recover, recover_with_policy, remove_old_journals,
 };
@@ -127,4 +128,67 @@ fn the_old_shard_does_not_hide_that_the_journal_of_the_new_one_is_lost() {
         assert_eq!(report.orphans, [data.join("partitions/0000000000000000")]);
     }
     assert!(matches!(run_sim(1, SimDisk::new(1), scenario), SimOutcome::Done(())));
+}
+
+#[test]
+fn damage_to_the_journal_of_the_old_shard_is_not_a_loss_for_a_transferred_partition() {
+    async fn scenario(shard: Shard, disk: SimDisk, old: usize) {
+        let metadata = RefCell::new(Metadata { owner: old, ..Metadata::default() });
+        let stores = start(&shard, &metadata).await;
+        let new = 1 - old;
+        let first = batch(1, 0);
+        stores[old].apply(ID, &parse_header(&first).expect("own batch"), &first, None).await.expect("applied");
+
+        let released = stores[old].release(&[ID]).await.expect("released").remove(0);
+        stores[new].adopt(vec![(released, partition_config())]).await.expect("adopted");
+        stores[old].forget(&[ID]).await.expect("forgotten");
+
+        let second = batch(1, 1);
+        stores[new].apply(ID, &parse_header(&second).expect("own batch"), &second, None).await.expect("applied");
+        stores[new].flush().await.expect("flushed");
+        for store in stores {
+            store.close().await.expect("closed");
+        }
+
+        // Without its drop, the old journal still appears to hold the partition.
+        let data = Path::new("/data");
+        zero_commit_with_drop(&disk, &data.join(format!("journals/0000000000000001-{old:04x}")));
+
+        let live = BTreeMap::from([(ID, partition_config())]);
+        let assigned = AssignedIds { next: PartitionId(1) };
+        let committed = metadata.borrow().committed;
+        let progress = RecoveryProgress::default();
+        let found =
+            recover_with_policy(&shard, data, &config(), committed, &live, assigned, LossPolicy::SetAside, &progress)
+                .await;
+        let found = found.expect("recovered");
+        assert_eq!(found.report.given_up.len(), 1, "the damage is reported");
+        assert_eq!(found.partitions[&ID].end_offset, Offset(2));
+        assert_eq!(found.report.lost, [], "after a transfer from shard {old}");
+    }
+
+    // Journals are replayed in shard order, so the outdated state may come first or last.
+    for old in 0..2 {
+        let disk = SimDisk::new(1);
+        let outcome = run_sim(1, disk.clone(), |shard| scenario(shard, disk.clone(), old));
+        assert!(matches!(outcome, SimOutcome::Done(())));
+    }
+}
+
+/// Overwrites the commit in which a journal drops the partition with zeros.
+fn zero_commit_with_drop(disk: &SimDisk, journal: &Path) {
+    for name in disk.read_dir(journal).expect("listed").into_iter().filter(|name| name.ends_with(".journal")) {
+        let path = journal.join(name);
+        let bytes = disk.read_file(&path).expect("there");
+        for position in (0..bytes.len()).step_by(ALIGN) {
+            let Ok(commit) = parse_commit(&bytes[position..]) else { continue };
+            if commit.entries().flatten().any(|(entry, _)| entry.kind == EntryKind::Drop) {
+                for (at, byte) in bytes.iter().enumerate().skip(position).take(commit.padded_bytes()) {
+                    disk.corrupt(&path, at as u64, *byte).expect("in the file");
+                }
+                return;
+            }
+        }
+    }
+    panic!("no commit drops the partition");
 }
