@@ -63,6 +63,7 @@
 //! At the end, the parts of every partition must agree (`consistency.rs`), or the start is refused.
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
+use std::cmp::Ordering;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -157,9 +158,8 @@ pub async fn recover_with_policy(
                 if let Some(witness) = scan.witness {
                     damage.extend(witness.damage);
                 }
-                report.lost.append(&mut replayed.lost);
                 sets.append(&mut replayed.sets);
-                merge_partitions(&mut partitions, replayed.partitions);
+                merge_partitions(&mut partitions, &mut report.lost, replayed.partitions, replayed.lost);
             }
             // A journal from a newer version is not damaged, so no policy may give it up.
             Err(error @ StorageError::Corrupt { what: NEWER_FORMAT, .. }) => return Err(error),
@@ -196,13 +196,31 @@ fn damaged_journal(scan: &JournalScan, directory: PathBuf, continued_sets: BTree
     Some(DamagedJournal { directory, continued_sets })
 }
 
-/// Adds the partitions of one journal. If a shard transfer has left one in two journals, the later assignment wins.
-fn merge_partitions(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, replayed: Vec<RecoveredPartition>) {
+/// Adds the partitions of one journal and their losses. If a shard transfer has left a partition in two journals, the
+/// later assignment wins. We discard the loss of the earlier one too, because the old shard had synced all of its
+/// records to segments before it released the partition (rule J16).
+fn merge_partitions(
+    partitions: &mut BTreeMap<PartitionId, RecoveredPartition>,
+    lost: &mut Vec<LostRecords>,
+    replayed: Vec<RecoveredPartition>,
+    mut replayed_lost: Vec<LostRecords>,
+) {
     for recovered in replayed {
-        if partitions.get(&recovered.id).is_none_or(|other| other.assignment_epoch < recovered.assignment_epoch) {
-            partitions.insert(recovered.id, recovered);
+        let id = recovered.id;
+        match partitions.get(&id).map(|other| recovered.assignment_epoch.cmp(&other.assignment_epoch)) {
+            None => {
+                partitions.insert(id, recovered);
+            }
+            Some(Ordering::Greater) => {
+                lost.retain(|loss| loss.partition != id);
+                partitions.insert(id, recovered);
+            }
+            Some(Ordering::Less) => replayed_lost.retain(|loss| loss.partition != id),
+            // The transfer count has saturated, so either state may be the current one, and both losses count.
+            Some(Ordering::Equal) => {}
         }
     }
+    lost.append(&mut replayed_lost);
 }
 
 /// Adds an empty partition for every live one that no journal mentions. If a journal is damaged, all of such a
