@@ -20,10 +20,13 @@ pub const INTERNAL_PARTITION_COUNT: u32 = 50;
 
 /// Names of internal topics, here and in Kafka.
 const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
+/// The prefix that is reserved for the internal topics of later versions. If clients could create such a topic now, a
+/// later version would take their records for its own state.
+const RESERVED_PREFIX: &str = "__ouzel_";
 
 /// Returns whether a topic with this name is internal.
 pub fn is_internal(name: &str) -> bool {
-    name.starts_with("__") && INTERNAL.contains(&name)
+    name.starts_with("__") && (INTERNAL.contains(&name) || name.starts_with(RESERVED_PREFIX))
 }
 
 impl Topic {
@@ -68,6 +71,11 @@ fn internal_configs(name: &str) -> Vec<(String, String)> {
 /// Refuses to create an internal topic, except for those that exist here, with the broker's own partitions and
 /// settings.
 pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, String)]) -> Result<(), MetadataError> {
+    if name.starts_with(RESERVED_PREFIX) {
+        let detail = format!("names that start with {RESERVED_PREFIX} are reserved for ouzel's internal topics");
+        return Err(MetadataError::IllegalTopicName { name: name.to_owned(), detail });
+    }
+
     let is_as_made_here = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name)
         && partitions == INTERNAL_PARTITION_COUNT
         && configs == internal_configs(name).as_slice();

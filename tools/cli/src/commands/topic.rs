@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use ouzel_admin::durations::{setting_duration, with_unit};
 use ouzel_admin::retention_check::Scope;
-use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, is_internal};
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
 use ouzel_client::{
     Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionDescription, Replicas, TopicChange,
     TopicDescription, TopicState,
@@ -93,8 +93,11 @@ fn check_name(topic: &str) -> Result<()> {
 pub(crate) fn check_delete(topic: &str, force: bool) -> Result<()> {
     check_name(topic)?;
     if is_internal(topic) && !force {
-        let lost =
-            if topic == OFFSETS_TOPIC { "all groups and their offsets" } else { "the state of all transactions" };
+        let lost = match topic {
+            OFFSETS_TOPIC => "all groups and their offsets",
+            TRANSACTIONS_TOPIC => "the state of all transactions",
+            _ => "state that the broker needs",
+        };
         bail!(
             "topic {topic} is internal, and deleting it deletes {lost}; to delete it anyway: \
              `ouzel topic delete {topic} --force`"

@@ -33,6 +33,18 @@ fn create(name: &str, topic_id: u128, partitions: u32) -> Command {
 }
 
 #[test]
+fn the_names_of_later_internal_topics_are_reserved() {
+    let mut image = started(1);
+    let name = "__ouzel_schemas";
+    assert!(crate::metadata::internal::is_internal(name));
+    // The second command is the one that auto-creation proposes.
+    for command in [create(name, 1, 1), Command::create_internal_topic(name, TopicId(1))] {
+        assert!(matches!(image.propose(command), Err(MetadataError::IllegalTopicName { .. })));
+    }
+    commit(&mut image, create("__ouzel", 1, 1));
+}
+
+#[test]
 fn a_setting_that_has_its_value_already_changes_nothing() {
     let mut image = started(1);
     let set = |value: &str| vec![("retention.ms".to_owned(), Some(value.to_owned()))];
