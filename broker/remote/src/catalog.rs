@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ouzel_broker_core::MetadataError;
 use ouzel_protocol::ClusterId;
 
 use crate::backup::{BACKUP_BYTES_MAX, Backup, BackupError, BackupHeader};
@@ -145,6 +146,9 @@ impl CatalogError {
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Bucket(error) => error.fault.is_of_object(),
+            // This backup is intact, and only needs a newer binary. Falling back would restore the state from before
+            // the cluster's upgrade, and lose everything since.
+            Self::Unreadable { error: BackupError::Metadata(MetadataError::LevelTooHigh { .. }), .. } => false,
             Self::Unreadable { .. } => true,
             _ => false,
         }
@@ -189,6 +193,14 @@ impl From<BucketError> for CatalogError {
 mod tests {
     use super::*;
     use crate::sample_cluster::{SampleCluster, ready};
+
+    #[test]
+    fn a_backup_of_a_higher_feature_level_is_not_skipped_as_damaged() {
+        let unreadable = |error: BackupError| CatalogError::Unreadable { object: String::new(), error };
+        let level = ouzel_protocol::FeatureLevel(u16::MAX);
+        assert!(!unreadable(BackupError::Metadata(MetadataError::LevelTooHigh { level })).is_damage());
+        assert!(unreadable(BackupError::Damaged("it is too large")).is_damage());
+    }
 
     #[test]
     fn the_newest_backup_up_to_a_time_is_chosen_and_the_cluster_is_never_guessed() {
