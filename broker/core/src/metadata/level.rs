@@ -7,6 +7,9 @@ use ouzel_protocol::native::Reader;
 use crate::error::{MetadataError, malformed};
 
 /// The version with which a snapshot begins. The level follows.
+///
+/// Never raise it, because released binaries treat any other version as damage. Let the level decide the layout of the
+/// rest instead.
 pub(super) const SNAPSHOT_VERSION: u16 = 9;
 
 pub(super) fn read_from_snapshot(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
