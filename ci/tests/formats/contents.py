@@ -19,6 +19,8 @@ COMPACTED_TOPIC = "compacted"
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 # The source of a setting that was changed for the resource itself. For brokers, that means for all of them.
 OWN_SOURCES = {TOPIC_RESOURCE: 1, BROKER_RESOURCE: 3, GROUP_RESOURCE: 8}
+# The source of a setting that was changed for a single node.
+NODE_SOURCE = 2
 ANY = 1
 TEXT_BYTES_MAX = 40
 
@@ -32,6 +34,7 @@ def read(installation, client, sections=None):
         "cluster_settings": lambda: {
             name: value for name, value in settings_of(client, BROKER_RESOURCE, "").items() if name not in SETTINGS
         },
+        "node_settings": lambda: {node: settings_of(client, BROKER_RESOURCE, node) for node in addresses_of(client)},
         "topics": lambda: topics,
         "ranges": lambda: {name_of(place): range_of(client, place) for place in places},
         "committed_records": lambda: kafka_records(installation, places, "read_committed"),
@@ -65,14 +68,21 @@ def topics_of(client):
     }
 
 
+def addresses_of(client):
+    """Returns node id -> address. The ids are strings, like the names of broker resources."""
+    rows = client.must(client.any_node, "Metadata", 12, Topics=[])["Brokers"]
+    return {str(row["NodeId"]): f"{row['Host']}:{row['Port']}" for row in rows}
+
+
 def settings_of(client, kind, name):
+    route, source = client.any_node, OWN_SOURCES[kind]
+    if kind == BROKER_RESOURCE and name:
+        # Only a node itself describes its settings.
+        route, source = (lambda: addresses_of(client)[name]), NODE_SOURCE
     response = client.must(
-        client.any_node,
-        "DescribeConfigs",
-        4,
-        Resources=[{"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}],
+        route, "DescribeConfigs", 4, Resources=[{"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}]
     )
-    return {row["Name"]: row["Value"] for row in only(response, "Configs") if row["ConfigSource"] == OWN_SOURCES[kind]}
+    return {row["Name"]: row["Value"] for row in only(response, "Configs") if row["ConfigSource"] == source}
 
 
 def listed(client, api, version, field):

@@ -15,7 +15,7 @@ from . import contents, writing
 from .installation import FIXTURES, NODE_COUNTS, Fixture, Installation
 
 # A restore makes a new cluster, and aborts open transactions.
-NOT_IN_A_BACKUP = {"cluster_id", "ranges", "producers", "transactions"}
+NOT_IN_A_BACKUP = {"cluster_id", "node_settings", "ranges", "producers", "transactions"}
 ARCHIVE_BYTES_MAX = 200_000
 # The real time is in the nodes' future, so they would reject it.
 TIMESTAMP = 1

@@ -50,6 +50,7 @@ def write(installation):
     installation.create()
     client = installation.client()
     write_metadata(installation, client)
+    restore_topic(installation, client)
     write_round(installation, client, "first")
     compact(installation, client)
     outgrow_journal(client)
@@ -85,6 +86,13 @@ def write_metadata(installation, client):
         client.create(PARTITION_COUNTS.get(name, 1), config, name)
     client.append(client.create(name="deleted"), "gone")
     client.delete("deleted")
+    for node, address in contents.addresses_of(client).items():
+        resource = {
+            "ResourceType": contents.BROKER_RESOURCE,
+            "ResourceName": node,
+            "Configs": [{"Name": "log.cleaner.threads", "Value": "2"}],
+        }
+        client.must(lambda: address, "IncrementalAlterConfigs", 1, Resources=[resource])
 
     admin = installation.log_in()
     admin.set_passwords(PASSWORDS)
@@ -104,6 +112,21 @@ def write_metadata(installation, client):
             1,
             Entries=[{"Entity": [{"EntityType": kind, "EntityName": name}], "Ops": [{"Key": key, "Value": 1e9}]}],
         )
+
+
+def restore_topic(installation, client):
+    """Takes a topic back to a backup, which leaves a gap in its offsets and keeps the old topic under another name."""
+    topic = client.create(name="restored")
+    client.append(topic, "in the backup")
+    installation.run("backup", "create")
+    client.append(topic, "after the backup")
+
+    source = ["--from", installation.bucket_url, "--backup", 1]
+    installation.run("backup", "restore", *source, "--topic", topic, "--replace", "--yes")
+    client.routes.clear()
+    contents.topics_of(client)
+    assert eventually(2, lambda: client.end_offset(topic, 0)) == 2
+    client.append(topic, "after the restore")
 
 
 def write_round(installation, client, label):
