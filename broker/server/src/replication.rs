@@ -1,4 +1,4 @@
-//! Runs the replicas of a shard by connecting each state machine from `broker/core` to the journal and the links. This
+//! Runs the replicas of a shard by connecting each `Replica` from `broker/core` to the journal and the links. This
 //! layer treats entries as opaque bytes, and a [`machine::Machine`] gives them their meaning.
 
 mod early_acks;

@@ -17,6 +17,7 @@ use crate::replication::local::{LocalReplica, PendingProposal};
 pub(super) struct EarlyAcks(RefCell<BTreeMap<PartitionId, u64>>);
 
 impl EarlyAcks {
+    /// Returns whether a batch of partition `id` was acknowledged early in an entry after `applied`.
     pub(super) fn has_unapplied(&self, id: PartitionId, applied: u64) -> bool {
         self.0.borrow().get(&id).is_some_and(|index| *index > applied)
     }
@@ -28,8 +29,9 @@ impl EarlyAcks {
 }
 
 impl LocalReplica {
-    /// Returns the entry that must be applied before a partition shows every batch that was acknowledged early by
-    /// `since`. Later batches do not count, so that producers cannot keep a reader waiting.
+    /// Returns the index that must be applied before a partition shows every batch that was acknowledged early by
+    /// `since`, or 0 if there is nothing to wait for. Later batches do not count, so that producers cannot keep a
+    /// reader waiting.
     pub(super) fn acknowledged_by(&self, id: PartitionId, since: Instant) -> u64 {
         match self.early_acks.0.borrow().get(&id) {
             Some(_) if Mutation::ReadBeforeEarlyCommit.is_active() => 0,
@@ -38,8 +40,8 @@ impl LocalReplica {
         }
     }
 
-    /// Waits until this replica has synced every entry that an early acknowledgement may rely on. It must be retired,
-    /// so that it makes no new promises. Cancel-safe.
+    /// Waits until this replica has synced every entry that an early acknowledgement may rely on, or has failed. The
+    /// caller must have retired it, so that it makes no new promises. Cancel-safe.
     pub(crate) async fn until_synced(&self) {
         while self.state().owes_sync() {
             self.changed.notified().await;
@@ -49,7 +51,10 @@ impl LocalReplica {
 
 impl PendingProposal {
     /// Waits until every voter has the operations in memory, or until they are [committed](Self::committed), whichever
-    /// comes first. They must be a batch of partition `id`. Returns the level that it has reached. Cancel-safe.
+    /// comes first, and returns the level that they have reached. They must be a batch of partition `id`. Cancel-safe.
+    ///
+    /// An early acknowledgement is recorded, so that reads of the partition wait for its entry. Once every voter has
+    /// the entry, this succeeds even if the term has ended since. Otherwise it fails as [`Self::committed`] does.
     pub(crate) async fn replicated(self, id: PartitionId) -> Result<Durability, ErrorCode> {
         self.outcome.received_or_decided.wait().await;
         // The receipts still count if the term has ended since, because a later batch may already be acknowledged.

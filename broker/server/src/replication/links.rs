@@ -12,8 +12,8 @@ use crate::replication::local::LocalReplica;
 
 impl LocalReplica {
     /// Confirms that this replica was still the leader at `since`, by waiting until a majority has responded to a later
-    /// message. Returns false if it stops leading, or at the deadline. Callers in the same millisecond share one round
-    /// of heartbeats. Cancel-safe.
+    /// message. Sends a round of heartbeats if necessary, which callers in the same millisecond share. Returns false if
+    /// the role is not, or stops being, `Leading`, or at the deadline. Cancel-safe.
     pub(crate) async fn is_confirmed(&self, since: Instant, deadline: Instant) -> bool {
         // Messages carry whole milliseconds, so only the next one is certain to be after `since`.
         let since_ms = since.as_nanos() / 1_000_000 + 1;
@@ -42,22 +42,24 @@ impl LocalReplica {
             && !self.early_acks.has_unapplied(id, applied)
     }
 
-    /// Waits until the entries that are committed now are applied. A full disk ends the wait, because it must stop
-    /// neither reads nor deletions. Returns false if this replica does not lead any more, or at the deadline.
-    /// Cancel-safe.
+    /// Waits until the entries that are committed now are applied, and returns true. Also returns true if our disk is
+    /// full, because that must stop neither reads nor deletions. Returns false if it would have to wait while not
+    /// leading, or past the deadline. Unlike [`Self::is_current`], this ignores early acknowledgements. Cancel-safe.
     pub(crate) async fn becomes_current(&self, deadline: Instant) -> bool {
         let committed = self.state().committed();
         self.leads_until(deadline, || self.state().applied() >= committed || self.store.refuses_appends()).await
     }
 
-    /// Waits until a partition shows the batches that were acknowledged early by `since`. Returns false as
-    /// [`Self::becomes_current`] does. Cancel-safe.
+    /// Waits until a partition's batches that were acknowledged early by `since` are applied, and returns true. Returns
+    /// false if it would have to wait while not leading, or past the deadline. A full disk does not end this wait.
+    /// Cancel-safe.
     pub(crate) async fn shows_acknowledged(&self, id: PartitionId, since: Instant, deadline: Instant) -> bool {
         let index = self.acknowledged_by(id, since);
         self.leads_until(deadline, || self.state().applied() >= index).await
     }
 
-    /// Waits until `is_done` holds. Returns false if this replica stops leading or the deadline passes first.
+    /// Waits until `is_done` holds, checking it after each event. Returns true as soon as it does, whatever the role.
+    /// Until then, returns false if the role is not `Leading` or the deadline passes.
     async fn leads_until(&self, deadline: Instant, is_done: impl Fn() -> bool) -> bool {
         while !is_done() {
             if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.changed.notified()).await.is_err()
@@ -68,13 +70,14 @@ impl LocalReplica {
         true
     }
 
-    /// Returns how many bytes of this set are queued on the link to a node.
+    /// Returns how many bytes of this set are queued on the link to a node, or 0 if there is no link.
     pub(super) fn waiting_bytes(&self, node: NodeId) -> usize {
         self.links.borrow().get(&node).map_or(0, |link| link.waiting_bytes(self.config.set))
     }
 
-    /// Returns whether producers must wait for the link to a follower that is in sync. Without this backpressure, they
-    /// would run at the speed of the faster link, and a slightly slower follower would fall behind for good.
+    /// Returns whether producers must wait for the link to a follower that is in sync, because that follower is
+    /// trailing the majority or too many bytes are queued for it. Without this backpressure, they would run at the
+    /// speed of the faster link, and a slightly slower follower would fall behind for good.
     pub(super) fn is_link_full(&self) -> bool {
         let state = self.state();
         if state.has_trailing_follower() {
@@ -85,7 +88,8 @@ impl LocalReplica {
         })
     }
 
-    /// Returns whether the leader's heartbeats are only late because its link is congested.
+    /// Returns whether this is a follower whose leader's heartbeat is overdue while the link to that leader is
+    /// congested, which suggests that the leader is still alive.
     pub(super) fn is_leader_delayed(&self) -> bool {
         let Some(leader) = self.state().silent_leader() else { return false };
         self.links.borrow().get(&leader).is_some_and(|link| link.is_congested(self.shard.now()))

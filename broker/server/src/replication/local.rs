@@ -1,5 +1,5 @@
 //! A replica on this shard. Every event goes through [`LocalReplica::event`], which sends the resulting messages and
-//! wakes up those tasks in `tasks.rs` that have work to do. Nothing in this file waits for a disk or a peer.
+//! wakes up those tasks in `tasks.rs` that have work to do. An event never waits for a disk or a peer.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::replication::pool::PoolShare;
 use crate::replication::proposals::{ProposalOutcome, Proposals};
 use crate::replication::readers::Readers;
 
-/// Shortest time between two announcements that differ only in the lag.
+/// How long after an announcement we keep reporting the same lag, so that the lag alone rarely causes a new one.
 const LAG_ANNOUNCEMENT_MS: u64 = 1_000;
 /// How long a failed attempt to catch up is reported. If no other failure follows, we assume that it is resolved.
 const CATCH_UP_ERROR_MS: u64 = 5_000;
@@ -30,16 +30,22 @@ pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
     pub(super) shard: Shard,
     pub(super) store: Store,
+    /// This replica's share of the shard's memory for entries.
     share: PoolShare,
+    /// The Raft state, which does no I/O. Changes that can have consequences go through [`Self::event`].
     replica: RefCell<Replica>,
+    /// The state that entries are applied to. The background tasks own it, so it is gone once they have ended. A strong
+    /// reference would form a cycle, because the machine holds the shard's state, which holds this replica.
     machine: Weak<dyn Machine>,
     /// The link to the replica on each other node.
     pub(crate) links: RefCell<BTreeMap<NodeId, Rc<Link>>>,
+    /// The open entry, and the entries that this replica has proposed as the leader but not applied yet.
     pub(super) proposals: RefCell<Proposals>,
     pub(super) readers: Readers,
     pub(super) early_acks: EarlyAcks,
+    /// The role after the last event, which [`Self::event`] compares with the new one to detect a change.
     role: Cell<Role>,
-    /// Set once the set is retired.
+    /// Set by [`Self::end`], so that the `Damaged` role of a retired set is not logged as a failure.
     is_ended: Cell<bool>,
     /// Whether producers were throttled at the last tick, so that we only log when it starts.
     is_throttling: Cell<bool>,
@@ -47,11 +53,13 @@ pub(crate) struct LocalReplica {
     was_recovering: Cell<bool>,
     /// Whether it had found a majority of the set recovering at the last tick.
     had_recovering_majority: Cell<bool>,
-    /// Why the last attempt to catch up failed, if it did.
+    /// Why the last attempt to restore a snapshot failed. Cleared when one succeeds.
     pub(super) catch_up_failure: RefCell<Option<CatchUpFailure>>,
+    /// When the role last became `Leading`, in milliseconds since 1970, or 0 if it never has.
     leading_since_ms: Cell<i64>,
-    /// The last term in which this replica has led.
+    /// The last term in which the role became `Leading`. Only used to log why the leadership ended.
     leading_term: Cell<u64>,
+    /// The last status that this replica has announced, so that we only announce changes.
     announced: RefCell<Option<Announcement>>,
     /// The buffer for outgoing messages. It is empty between events, and only kept to reuse its allocation.
     outbox: Cell<Vec<RaftMessage>>,
@@ -68,20 +76,24 @@ pub(crate) struct LocalReplica {
 /// A failed attempt to copy a snapshot's content.
 pub(super) struct CatchUpFailure {
     pub(super) error: String,
+    /// When it failed, on the clock of [`LocalReplica::now_ms`].
     pub(super) at_ms: u64,
 }
 
 /// A status that this replica has published to the cluster.
 struct Announcement {
     status: SetStatus,
+    /// When it was published, on the clock of [`LocalReplica::now_ms`].
     at_ms: u64,
 }
 
 /// Operations that a leader has accepted, but that may not be committed yet.
 pub(crate) struct PendingProposal {
     pub(super) replica: Rc<LocalReplica>,
+    /// The outcome of the entry that holds the operations, or of the newest earlier entry if there were none.
     pub(super) outcome: Rc<ProposalOutcome>,
-    /// Replicas that must have the operations, if that is more than a majority.
+    /// How many replicas must have the operations on disk for [`Self::committed`]. Starts as 0, and has no effect
+    /// unless it is more than a majority.
     pub(crate) min_insync_replicas: usize,
 }
 
@@ -122,10 +134,12 @@ impl LocalReplica {
         }
     }
 
+    /// Borrows the Raft state. Drop the borrow before the next [`Self::event`] or `.await`.
     pub(crate) fn state(&self) -> Ref<'_, Replica> {
         self.replica.borrow()
     }
 
+    /// Returns the role after the last event.
     pub(crate) fn role(&self) -> Role {
         self.role.get()
     }
@@ -138,16 +152,19 @@ impl LocalReplica {
         }
     }
 
+    /// Returns the shard's monotonic time in milliseconds.
     pub(super) fn now_ms(&self) -> u64 {
         self.shard.now().as_nanos() / 1_000_000
     }
 
-    /// Returns whether this replica leads, and no other one can.
+    /// Returns whether this replica is the serving leader, and a majority has heard from it so recently that it won't
+    /// vote for anyone else yet. For proof that it still leads, use [`Self::is_confirmed`].
     pub(crate) fn has_lease(&self) -> bool {
         self.role() == Role::Leading && self.state().has_lease(self.now_ms())
     }
 
-    /// Passes a message from a peer to the replica, unless there is no room for its records.
+    /// Passes a message from a peer to the replica. Silently drops the whole message if the replica is damaged, or if
+    /// there is no room for its records (see [`Self::accepts_while_full`]).
     pub(crate) fn step(&self, message: RaftMessage) {
         let is_full = self.store.refuses_appends() || !self.share.pools.lets_followers_append();
         if self.role() == Role::Damaged || (is_full && !self.accepts_while_full(&message)) {
@@ -167,9 +184,9 @@ impl LocalReplica {
 
     /// Returns whether to handle a message although our disk or the shard's memory for entries is full.
     ///
-    /// Messages without records always pass. We only take records from a leader that has stopped accepting new ones and
-    /// needs us to commit its backlog, and only if we can apply them, because they would otherwise pile up in our
-    /// checkpoints.
+    /// Messages of the metadata set and messages without records always pass. We only take records from a leader that
+    /// has stopped accepting new ones and needs us to commit its backlog, and only if we can apply them, because they
+    /// would otherwise pile up in our checkpoints.
     fn accepts_while_full(&self, message: &RaftMessage) -> bool {
         if message.set == SetId::METADATA {
             return true;
@@ -181,7 +198,9 @@ impl LocalReplica {
         bytes == 0 || (message.is_full && self.store.can_drain(pending_bytes + bytes))
     }
 
-    /// Advances the replica's timers, and does the periodic housekeeping.
+    /// Does the periodic housekeeping, advances the timers of Raft and of the proposals, and announces any change in a
+    /// leader's status. If the store is poisoned, it only fails the replica. A follower whose leader is
+    /// [delayed](Self::is_leader_delayed) stops after the housekeeping.
     ///
     /// `has_metadata` says that the node is following a current metadata leader, without which it is unfit to lead
     /// partitions. `records_differ` says that one of this replica's partitions has other records than its peers.
@@ -252,6 +271,7 @@ impl LocalReplica {
         }
     }
 
+    /// Logs a warning if the replica has found since the last call that early acknowledged records may be lost.
     fn log_early_ack_loss(&self) {
         let set = self.config.set.0;
         let loss = self.replica.borrow_mut().take_early_ack_loss();
@@ -271,7 +291,8 @@ impl LocalReplica {
         }
     }
 
-    /// Takes this replica out of its set until the next start.
+    /// Logs `error` and takes this replica out of its set until the next start, which fails its pending proposals. Does
+    /// nothing if it is already damaged.
     pub(crate) fn fail(&self, error: &dyn std::fmt::Display) {
         if self.role() != Role::Damaged {
             tracing::error!(set = self.config.set.0, %error, "a replica failed");
@@ -279,7 +300,8 @@ impl LocalReplica {
         }
     }
 
-    /// Shuts down the replica of a retired set, and removes the set from the store. Its tasks must have ended.
+    /// Shuts down the replica of a retired set by marking it as damaged, which fails its pending proposals, and then
+    /// removes the set from the store. Its tasks must have ended.
     pub(crate) async fn end(&self) {
         self.is_ended.set(true);
         self.event(Replica::damage);
@@ -287,8 +309,11 @@ impl LocalReplica {
         let _ = self.store.remove_set(self.config.set).await;
     }
 
-    /// Runs `change` on the state machine and acts on the result: sends messages, wakes the background tasks, and
-    /// completes the proposals that are now decided.
+    /// Runs `change` on the [`Replica`], returns its result, and acts on the consequences: updates the memory
+    /// accounting, sends messages, completes or fails the closed entries that are now decided, [handles a new
+    /// role](Self::change_role), and wakes the background tasks that have work and everyone who waits on `changed`.
+    ///
+    /// The replica is mutably borrowed throughout `change`, which therefore must not call [`Self::state`] or `event`.
     pub(crate) fn event<T>(&self, change: impl FnOnce(&mut Replica) -> T) -> T {
         let mut replica = self.replica.borrow_mut();
         let mut outbox = self.outbox.take();
@@ -334,8 +359,9 @@ impl LocalReplica {
         result
     }
 
-    /// Sends a message, filling in a snapshot's content on the way. If there is no usable link, or too many entries are
-    /// queued on it, drops the message and tells Raft so.
+    /// Sends a message, filling in a snapshot's content on the way. Drops the message and tells Raft so if there is no
+    /// usable link, or if it carries entries and too many bytes are already queued on the link. A snapshot is silently
+    /// dropped if the machine is gone.
     fn send(&self, replica: &mut Replica, mut message: RaftMessage) {
         let node = message.to.node();
         let links = self.links.borrow();
@@ -354,8 +380,16 @@ impl LocalReplica {
         link.send(Message::Raft(message));
     }
 
-    /// Logs and announces a new role. A leader that stops serving also drops the batches that it has staged, because
-    /// they may never be committed (rule G5).
+    /// Stores a role that differs from the previous one, and acts on the transition:
+    ///
+    /// - Leaving `Leading` logs why, fails the open entry, unstages the batches that are not applied
+    ///   because they may never be committed (rule G5), and announces that the set has no leader.
+    /// - Becoming `Leading` records the time and the term, and logs and announces the leadership.
+    /// - Becoming `Damaged` logs an error, unless the set was retired.
+    ///
+    /// Other transitions are neither logged nor announced. Closed entries are not touched here: [`Self::event`] has
+    /// already decided them, except in a leadership transfer (`Leading` to `Elected`), where they stay pending because
+    /// the term goes on.
     fn change_role(&self, role: Role, term: u64) {
         let set = self.config.set.0;
         let was_leading = self.role.replace(role) == Role::Leading;
@@ -393,7 +427,8 @@ impl LocalReplica {
         }
     }
 
-    /// Publishes the set's leader and in-sync replicas to the cluster, if they have changed.
+    /// Publishes the set's [status](Self::current_status) to the cluster with the next sequence number. Does nothing if
+    /// it is the same as last time, or if the machine is gone.
     fn announce(&self) {
         let now_ms = self.now_ms();
         let mut announced = self.announced.borrow_mut();
@@ -408,7 +443,9 @@ impl LocalReplica {
         machine.announce(status);
     }
 
-    /// Returns the status to announce. It keeps the sequence number of `last`, so that the two can be compared.
+    /// Returns the status to announce: the leader, its term, the in-sync replicas and the lag. A replica that has
+    /// stopped leading repeats `last` without a leader. The sequence number is that of `last`, so that the two can be
+    /// compared.
     fn current_status(&self, last: Option<&Announcement>, now_ms: u64) -> SetStatus {
         if let Some(last) = last
             && self.role() != Role::Leading
@@ -432,26 +469,31 @@ impl LocalReplica {
         }
     }
 
-    /// Returns the time at which this replica has last become the leader, in milliseconds since 1970.
+    /// Returns when this replica last became the serving leader, in milliseconds since 1970, or 0 if it never has.
     pub(crate) fn leading_since_ms(&self) -> i64 {
         self.leading_since_ms.get()
     }
 
-    /// Refuses a batch if too many disks of the set are full.
+    /// Fails with `DiskFull` if our own disk is full, or if this is a leader that has no majority with free space.
     pub(crate) fn check_space(&self) -> Result<(), ErrorCode> {
         if self.state().is_full() { Err(ErrorCode::DiskFull) } else { Ok(()) }
     }
 
-    /// Returns whether the leader can accept more operations now, as far as its own backlog (rule G12), the shard's
-    /// memory and the links are concerned.
+    /// Returns whether the leader can accept more operations now, as far as its own backlog (rule G12), throttling for
+    /// a follower that is catching up, the shard's memory and the links are concerned. Checks neither the role nor the
+    /// disk space.
     pub(crate) fn has_capacity(&self) -> bool {
         self.state().has_capacity(self.proposals.borrow().open_bytes())
             && self.share.pools.lets_leaders_append()
             && !self.is_link_full()
     }
 
-    /// Waits until there is capacity, or this replica no longer leads. Fails instead of waiting if no majority is
-    /// keeping up, because batches for other sets are queued behind the caller. Cancel-safe.
+    /// Waits until there is capacity or the role is not `Leading`, and returns `Ok` in both cases. Reserves nothing.
+    /// Cancel-safe.
+    ///
+    /// Batches for other sets are queued behind the caller, so instead of a long wait this fails: with `DiskFull` as
+    /// [`Self::check_space`] does, or with `NotEnoughReplicas` if no majority is keeping up or the oldest entry is
+    /// overdue.
     pub(crate) async fn wait_for_capacity(&self) -> Result<(), ErrorCode> {
         while self.role() == Role::Leading && !self.has_capacity() {
             self.check_space()?;
@@ -465,7 +507,8 @@ impl LocalReplica {
         Ok(())
     }
 
-    /// Waits until all operations so far are applied, or their term is over. Has no deadline. Cancel-safe.
+    /// Closes the open entry, and waits until all operations so far are applied, or their leadership has ended. Has no
+    /// deadline. Cancel-safe.
     pub(crate) async fn drained(&self) {
         self.close_entry();
         let last = self.state().last();
@@ -474,8 +517,13 @@ impl LocalReplica {
         }
     }
 
-    /// Calls `write` to add operations of about `bytes` bytes to the open entry. If it adds nothing, as for a duplicate
-    /// batch, the returned proposal waits for all earlier operations instead.
+    /// Calls `write` to append operations of about `bytes` bytes to the open entry, and returns its result together
+    /// with a proposal to wait on. If it adds nothing, as for a duplicate batch, the proposal waits for all earlier
+    /// operations instead. The open entry is closed first if the operations would make it too big, and a large batch
+    /// gets an entry of its own.
+    ///
+    /// Fails with `NotLeader`, without calling `write`, unless the role is `Leading`. If `write` fails, it must leave
+    /// the buffer unchanged, because nothing is rolled back. The caller checks [`Self::has_capacity`].
     pub(crate) fn propose<T>(
         self: &Rc<Self>,
         bytes: usize,
@@ -514,7 +562,7 @@ impl LocalReplica {
         Ok((written, PendingProposal { replica: Rc::clone(self), outcome, min_insync_replicas: 0 }))
     }
 
-    /// Proposes the open entry to Raft, unless it is empty.
+    /// Proposes the open entry to Raft immediately, as an [event](Self::event). Does nothing if it is empty.
     pub(super) fn close_entry(&self) {
         if self.proposals.borrow().open_bytes() == 0 {
             return;
@@ -531,8 +579,11 @@ fn has_batch(entry: &LogEntry) -> bool {
 
 impl PendingProposal {
     /// Waits until the operations are on the disks of a majority, or of `min_insync_replicas` if that is more, and are
-    /// applied here. After an error they may still be committed, either by the next leader or, after a timeout, by this
-    /// one. Cancel-safe.
+    /// applied here. Cancel-safe.
+    ///
+    /// Fails with `NotLeader` if the leadership ends first, or with `RequestTimedOut` at the entry's deadline. The
+    /// operations may then still be committed, either by the next leader or, after a timeout, by this one. Fails with
+    /// `NotEnoughReplicasAfterAppend` if they are committed, but too few replicas keep up for `min_insync_replicas`.
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
         self.outcome.decided.wait().await;
         let replica = self.replica;

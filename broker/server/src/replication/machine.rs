@@ -15,12 +15,14 @@ pub(crate) trait Machine {
     /// durable, or queued in the shard's journal.
     fn apply<'a>(&'a self, index: u64, body: &'a Bytes) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
 
-    /// Returns whether [`apply`](Self::apply) waits for capacity in the shard's store, and for no other node.
+    /// Returns whether a call to [`apply`](Self::apply) is waiting right now for capacity in the shard's store, as
+    /// opposed to another node.
     fn waits_for_store(&self) -> bool {
         false
     }
 
-    /// Returns the content of a snapshot with at least all applied entries.
+    /// Returns the content to send with a snapshot, which covers at least all applied entries. It may be empty if
+    /// [`restore`](Self::restore) copies the state from its sources instead.
     fn snapshot(&self) -> Vec<u8>;
 
     /// Brings the state up to the leader's snapshot, copying what is missing from `sources`. The leader comes first.
@@ -30,7 +32,8 @@ pub(crate) trait Machine {
         snapshot: &'a Snapshot,
     ) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
 
-    /// Returns the version of the metadata log, if that log is the state. It has all applied entries (rule G18).
+    /// Returns the metadata log's version, which covers all applied entries (rule G18), or 0 if this machine is not the
+    /// metadata.
     fn metadata_version(&self) -> MetadataVersion {
         MetadataVersion(0)
     }
@@ -43,27 +46,34 @@ pub(crate) trait Machine {
 /// The reason why an entry or a snapshot could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
+    /// The local store has failed or rejected an operation.
     #[error("{0}")]
     Storage(#[from] StorageError),
+    /// An entry, a snapshot or a peer's response could not be decoded.
     #[error("{0}")]
     Malformed(#[from] DecodeError),
+    /// A metadata change or snapshot is invalid.
     #[error("{0}")]
     Metadata(#[from] ouzel_broker_core::MetadataError),
+    /// The local metadata is missing changes that come before this entry.
     #[error("the next metadata change is for version {expected}, but this node has version {got}")]
     MetadataBehind { expected: MetadataVersion, got: MetadataVersion },
+    /// A step of catching up other than copying records has failed, such as getting the leader's manifest or waiting
+    /// for the metadata that it needs.
     #[error("the source did not send its records: {0}")]
     Leader(String),
+    /// Copying records or producer state from `node` has failed.
     #[error("node {node} did not send its records: {reason}")]
     Copy { node: NodeId, reason: String },
 }
 
 impl ApplyError {
-    /// Returns the error of a copy that `node` has caused.
+    /// Creates a [`Self::Copy`] error.
     pub(crate) fn copy(node: NodeId, reason: impl std::fmt::Display) -> Self {
         Self::Copy { node, reason: reason.to_string() }
     }
 
-    /// Returns the error of a call to the source of a snapshot.
+    /// Creates a [`Self::Leader`] error.
     pub(crate) fn leader(reason: impl std::fmt::Display) -> Self {
         Self::Leader(reason.to_string())
     }

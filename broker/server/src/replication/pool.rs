@@ -27,31 +27,41 @@ const _: () = assert!(FOLLOWING_BYTES_MAX + 2 * BATCH_BYTES_MAX <= CHECKPOINT_BY
 
 /// A shard's two memory pools: one for unapplied entries, and one for the windows of applied entries.
 pub(crate) struct ReplicaPools {
+    /// The pool for entries that are not applied yet.
     pending: Pool,
+    /// The pool for applied entries that are kept for replicas that are behind.
     windows: Pool,
+    /// The factor by which both pools shrink while memory is tight.
     pub(crate) scale: Cell<MemoryScale>,
     /// Bytes of all entries that are not applied.
     unapplied_bytes: Cell<usize>,
     replica_count: Cell<usize>,
 }
 
+/// A budget of bytes. It only determines the replicas' limits, so it can be overdrawn.
 struct Pool {
+    /// The pool's size before scaling.
     bytes: usize,
     /// The limit of one replica if the others leave enough.
     replica_bytes_max: usize,
+    /// The sum of what all replicas have charged to this pool.
     used_bytes: Cell<usize>,
 }
 
 /// One replica's use of the pools, which is given back when this is dropped.
 pub(crate) struct PoolShare {
     pub(super) pools: Rc<ReplicaPools>,
+    /// This replica's unapplied bytes, up to its limit.
     charged_to_pending: Cell<usize>,
+    /// This replica's window, plus its unapplied bytes above the limit.
     charged_to_windows: Cell<usize>,
+    /// All of this replica's unapplied bytes, whichever pool they are charged to.
     unapplied_bytes: Cell<usize>,
 }
 
 impl ReplicaPools {
-    /// Creates pools of a quarter of the shard's memory, which is twice its limit of dirty bytes.
+    /// Creates pools that together take at most half of the store's limit of dirty bytes, which comes to a quarter of
+    /// the shard's memory.
     pub(crate) fn new(store: &StoreConfig) -> Rc<Self> {
         let part = store.dirty_bytes_max / 32;
         let pending_bytes_max = part.min(PENDING_BYTES_MAX);
@@ -65,7 +75,7 @@ impl ReplicaPools {
         })
     }
 
-    /// Returns the most unapplied bytes that one replica may have.
+    /// Returns one replica's limit for unapplied bytes when the others leave enough of the pool free.
     pub(crate) fn pending_bytes_max(&self) -> usize {
         self.pending.replica_bytes_max
     }
@@ -75,7 +85,7 @@ impl ReplicaPools {
         self.windows.replica_bytes_max
     }
 
-    /// Returns the bytes of the entries of all replicas.
+    /// Returns the memory that all replicas use for entries, both unapplied and in their windows.
     pub(crate) fn used_bytes(&self) -> usize {
         self.pending.used_bytes.get() + self.windows.used_bytes.get()
     }
@@ -92,10 +102,12 @@ impl ReplicaPools {
         }
     }
 
+    /// Returns whether the shard's unapplied bytes are below the limit at which its leaders stop accepting batches.
     pub(super) fn lets_leaders_append(&self) -> bool {
         self.unapplied_bytes.get() < LEADING_BYTES_MAX
     }
 
+    /// Returns whether the shard's unapplied bytes are below the limit at which its followers stop accepting records.
     pub(super) fn lets_followers_append(&self) -> bool {
         self.unapplied_bytes.get() < FOLLOWING_BYTES_MAX
     }
@@ -129,8 +141,9 @@ impl PoolShare {
         )
     }
 
-    /// Charges a replica's current memory to the pools. A large batch or a slow disk can push the unapplied bytes over
-    /// their limit. That excess is charged to the windows, which can shrink to make room for it.
+    /// Replaces this replica's charges to the pools with its current memory use. A large batch or a slow disk can push
+    /// the unapplied bytes over their limit. That excess is charged to the windows, which can shrink to make room for
+    /// it.
     pub(super) fn note_usage(&self, pending_bytes: usize, window_bytes: usize) {
         let (pending_bytes_max, _) = self.limits();
         let excess = pending_bytes.saturating_sub(pending_bytes_max);

@@ -18,7 +18,7 @@ use ouzel_runtime::sync::Event;
 
 use crate::peers::buffers::Buffers;
 
-/// How long the open entry collects operations while the previous entry is still in flight.
+/// Shortest time between closing an entry and closing the next one by timer, while the first is still in flight.
 const ENTRY_PAUSE: Duration = Duration::from_micros(250);
 /// Ticks after which the requests of an entry time out. Kafka's clients wait twice as long by default.
 const COMMIT_TICKS_MAX: u64 = 15_000 / TICK_MS;
@@ -26,14 +26,16 @@ const COMMIT_TICKS_MAX: u64 = 15_000 / TICK_MS;
 /// The outcome of one entry, shared by all requests that have operations in it.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalOutcome {
-    /// The index at which the entry was applied. Stays `None` if the leader was deposed or the deadline passed before.
+    /// The index at which the entry was applied in its own term. It is `None` until then, and for good if the
+    /// leadership ends first. An entry that has timed out still gets its index if it is applied later.
     index: Cell<Option<u64>>,
-    /// The tick at which requests stop waiting. Set when the entry closes.
+    /// The value of `Proposals::ticks` at which requests stop waiting. Set when the entry closes.
     deadline: Cell<Option<u64>>,
     /// Set once every voter has the entry in memory (rule G33).
     received: Cell<Option<Reception>>,
-    /// Set once the entry is applied, its term has ended, or its deadline has passed.
+    /// Set once the entry is applied or abandoned, its leadership has ended, or its deadline has passed.
     pub(super) decided: Event,
+    /// Set as soon as either `received` or `decided` is.
     pub(super) received_or_decided: Event,
 }
 
@@ -53,6 +55,8 @@ impl ProposalOutcome {
         self.received.get().map(|reception| reception.index)
     }
 
+    /// Wakes the entry's requests with success at `index`, or with failure if it is `None`. After a timeout this is
+    /// called a second time, which overwrites the result.
     fn decide(&self, index: Option<u64>) {
         self.index.set(index);
         self.decided.set();
@@ -65,15 +69,20 @@ impl ProposalOutcome {
 pub(super) struct Proposals {
     /// The body of the entry that is still collecting operations.
     open: Vec<u8>,
+    /// Recycles the allocations of entry bodies.
     buffers: Buffers,
+    /// The outcome that the open entry's requests wait on. It moves to `closed` with the entry.
     open_outcome: Rc<ProposalOutcome>,
     /// Set if a batch in the open entry may be acknowledged early.
     wants_receipts: bool,
-    /// The entries that were proposed to Raft, oldest first.
+    /// The entries that were proposed to Raft in the current leadership and are not applied yet, oldest first. This
+    /// includes those whose requests have timed out.
     closed: VecDeque<ClosedEntry>,
+    /// When the last entry was closed, which is when [`ENTRY_PAUSE`] starts.
     last_closed_at: Option<Instant>,
     /// The size of the last closed entry, which is our guess for the next one.
     last_closed_bytes: usize,
+    /// The clock for deadlines. It stands still while entries are crossing a slow link.
     ticks: u64,
 }
 
@@ -89,7 +98,7 @@ impl Proposals {
         self.open.len()
     }
 
-    /// Returns the body of the open entry.
+    /// Returns the open entry's body for appending operations, and takes a buffer for it if it has none yet.
     pub(super) fn body(&mut self) -> &mut Vec<u8> {
         if self.open.capacity() == 0 {
             self.open = self.buffers.take(self.last_closed_bytes).into();
@@ -102,8 +111,8 @@ impl Proposals {
         self.wants_receipts = !self.open.is_empty();
     }
 
-    /// Returns the outcome of the newest operation, which is decided after all earlier ones. If nothing is pending,
-    /// that outcome is an immediate success.
+    /// Returns the outcome of the newest entry, open or closed, which succeeds only after all earlier ones. If there is
+    /// none, returns an outcome that has already succeeded at index `applied`.
     pub(super) fn newest(&self, applied: u64) -> Rc<ProposalOutcome> {
         if !self.open.is_empty() {
             return Rc::clone(&self.open_outcome);
@@ -118,8 +127,9 @@ impl Proposals {
         Rc::new(outcome)
     }
 
-    /// Returns when the open entry should be closed, or `None` if it is empty. It closes immediately unless the
-    /// previous entry is still in flight, so batching adds no latency to an idle set.
+    /// Returns when the open entry should be closed, or `None` if it is empty. That is [`ENTRY_PAUSE`] after the
+    /// previous entry was closed if that one is still in flight, meaning neither applied nor received by every voter.
+    /// Otherwise it is a time in the past, so batching adds no latency to an idle set.
     pub(super) fn closes_at(&self) -> Option<Instant> {
         if self.open.is_empty() {
             return None;
@@ -131,7 +141,8 @@ impl Proposals {
         }
     }
 
-    /// Closes the open entry and proposes it. `replica` must be leading.
+    /// Proposes the open entry to Raft, asks for receipts if a batch wants them, and starts the entry's deadline. A
+    /// new, empty entry is open afterwards. The entry must not be empty, and `replica` must be leading.
     pub(super) fn close(&mut self, now: Instant, replica: &mut Replica) {
         let mut body = std::mem::take(&mut self.open);
         if body.capacity() > 2 * body.len() {
@@ -150,7 +161,8 @@ impl Proposals {
         self.closed.push_back(ClosedEntry { term: replica.term(), index, outcome });
     }
 
-    /// Times out the requests whose deadline is this tick. Their entries stay, because they may still be committed.
+    /// Advances the clock, and times out the requests whose deadline it reaches. Their entries stay, because they may
+    /// still be committed.
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
 
@@ -164,16 +176,18 @@ impl Proposals {
         }
     }
 
+    /// Returns whether an entry's deadline has passed, whether or not it was applied. An open entry has no deadline.
     pub(super) fn is_overdue(&self, outcome: &ProposalOutcome) -> bool {
         outcome.deadline.get().is_some_and(|deadline| deadline <= self.ticks)
     }
 
-    /// Returns whether the oldest entry is overdue.
+    /// Returns whether the oldest unapplied entry is past its deadline.
     pub(super) fn is_stuck(&self) -> bool {
         self.closed.front().is_some_and(|entry| self.is_overdue(&entry.outcome))
     }
 
-    /// Returns the index at which a decided entry was applied, or the error for its requests.
+    /// Returns the index at which a decided entry was applied. If it wasn't, returns `RequestTimedOut` if its deadline
+    /// has passed by now, and `NotLeader` otherwise.
     pub(super) fn outcome(&self, outcome: &ProposalOutcome) -> Result<u64, ErrorCode> {
         match outcome.index.get() {
             Some(index) => Ok(index),
@@ -187,16 +201,18 @@ impl Proposals {
         self.closed.front().is_some_and(|oldest| oldest.index <= index)
     }
 
-    /// Drops the open entry and fails its requests, because the leader has stopped serving (rule G14).
+    /// Drops the open entry and fails its requests, because the leader has stopped serving (rule G14). Closed entries
+    /// are left to [`Self::decide`].
     pub(super) fn abandon(&mut self) {
         self.open = Vec::new();
         self.wants_receipts = false;
         std::mem::take(&mut self.open_outcome).decide(None);
     }
 
-    /// Completes the entries that are applied, and fails those whose term is over. `leader_term` is the current term if
-    /// this replica is the leader. An entry only succeeds in its own term, because a later leader may have put a
-    /// different entry at the same index (rule G15).
+    /// Removes and completes the closed entries that are applied, and removes and fails those whose leadership is over.
+    /// `leader_term` is the current term if this replica is Raft's leader, whether or not it is serving, so `None`
+    /// fails them all. An entry only succeeds in its own term, because a later leader may have put a different entry at
+    /// the same index (rule G15).
     pub(super) fn decide(&mut self, leader_term: Option<u64>, applied: u64) {
         while let Some(entry) =
             self.closed.pop_front_if(|entry| Some(entry.term) != leader_term || entry.index <= applied)
@@ -209,7 +225,8 @@ impl Proposals {
         }
     }
 
-    /// Notes that every voter has the entries up to `received` in memory. Call it after [`Self::decide`].
+    /// Notes that every voter has the entries up to `received` in memory, and wakes the requests that may now be
+    /// acknowledged early. Call it after [`Self::decide`].
     pub(super) fn note_received(&self, received: u64, now: impl Fn() -> Instant) {
         // Search backwards for the entries that are new, but wake their requests in log order.
         let end = self.closed.partition_point(|entry| entry.index <= received);
@@ -222,7 +239,7 @@ impl Proposals {
         }
     }
 
-    /// Returns the last entry that every voter had received by `time` and that is not applied yet, or 0.
+    /// Returns the index of the last entry that every voter had received by `time` and that is not applied yet, or 0.
     pub(super) fn received_by(&self, time: Instant) -> u64 {
         let received = self.closed.iter().map_while(|entry| entry.outcome.received.get());
         received.take_while(|reception| reception.at <= time).last().map_or(0, |reception| reception.index)

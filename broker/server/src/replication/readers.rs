@@ -22,6 +22,7 @@ pub(super) struct Readers {
     until_ms: Cell<Option<u64>>,
 }
 
+/// A message that told `leader` that this follower has readers.
 #[derive(Clone, Copy)]
 struct Reminder {
     leader: NodeId,

@@ -1,4 +1,4 @@
-//! The four background tasks of a replica. They wait for space in the journal, for flushes, for the state machine and
+//! The four background tasks of a replica. They wait for space in the journal, for flushes, for the `Machine` and
 //! for the open entry's timer. Each waits for only one of these, so that none of them can hold up another.
 
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ use crate::replication::local::{CatchUpFailure, LocalReplica};
 use crate::replication::machine::{ApplyError, Machine};
 use crate::replication::pool::PoolShare;
 
-/// Pause before the next attempt to apply an entry or a snapshot.
+/// Pause after an entry could not be applied because the disk is full, or a snapshot could not be restored.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Bytes of a backlog that we write before yielding. Yielding after each small entry would never let a busy shard catch
 /// up.
@@ -26,10 +26,12 @@ const BACKLOG_SLICE_BYTES: usize = 1024 * 1024;
 #[derive(Default)]
 struct Flushes {
     queue: RefCell<VecDeque<(Ack, WriteMark)>>,
+    /// Notified when a write is added to the queue.
     filled: Notify,
 }
 
-/// Starts a replica. Its tasks run until they are cancelled.
+/// Creates a [`LocalReplica`] and spawns its four tasks. They run until they are cancelled, except that the two that
+/// deal with the journal fail the replica and end at the first storage error.
 pub(crate) fn start(
     shard: &Shard,
     store: &Store,
@@ -49,7 +51,9 @@ pub(crate) fn start(
     (local, tasks)
 }
 
-/// Moves the replica's writes into the journal as space allows, without waiting for their flushes.
+/// Moves the replica's writes into the journal as space allows, and passes those whose flush matters to
+/// [`await_flushes`] instead of waiting for them. Stamps each write of the Raft state with the machine's metadata
+/// version. If reserving space returns an error, fails the replica and ends.
 async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Flushes>) {
     let next_bytes = || local.state().next_write().map(Write::bytes_max);
     let mut slice_bytes = 0;
@@ -89,18 +93,19 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
     }
 }
 
-/// Returns whether the replica has to apply entries before it writes more. Otherwise new entries would take all the
-/// space in a full journal, and every checkpoint would have to hold them (rule G12).
+/// Returns whether writing has to pause, because the replica has a backlog and the machine is waiting for the store.
+/// Otherwise new entries would take all the space in a full journal, and every checkpoint would have to hold them (rule
+/// G12). Always false while the disk is full.
 fn must_apply_first(local: &LocalReplica, machine: &dyn Machine) -> bool {
     machine.waits_for_store() && has_backlog(&local.state()) && !local.store.refuses_appends()
 }
 
-/// Returns whether a replica is above its limit, and would write another entry next.
+/// Returns whether a replica's next write is an entry, although it has no [capacity](Replica::has_capacity) left.
 fn has_backlog(replica: &Replica) -> bool {
     matches!(replica.next_write(), Some(Write::Entry { .. })) && !replica.has_capacity(0)
 }
 
-/// Tells the replica about each flush as it completes.
+/// Tells the replica about each completed flush, in the order of the writes. If one fails, fails the replica and ends.
 async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
     loop {
         let next = flushes.queue.borrow_mut().pop_front();
@@ -115,8 +120,11 @@ async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
     }
 }
 
-/// Applies committed entries to the state machine. When none is left, it restores the snapshot that the leader has
-/// offered, if there is one.
+/// Applies committed entries to the machine. When none is left, it restores the snapshot that the leader has offered,
+/// if there is one.
+///
+/// An entry is retried while the disk is full. If the machine turns out to be missing earlier entries, the replica
+/// [starts over](Replica::start_over). Any other error from an entry fails the replica.
 async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
     loop {
         let entry = local.state().next_committed();
@@ -143,7 +151,9 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
     }
 }
 
-/// Copies the state that a snapshot stands for, and returns whether that succeeded.
+/// Copies the state that a snapshot stands for, and returns whether that succeeded. On failure, it records the error
+/// for [`LocalReplica::catch_up_error`] and sleeps for [`RETRY_PAUSE`] before it returns, but does not retry, because
+/// the leader will offer another snapshot. Success clears the recorded error.
 async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage) -> bool {
     let set = offer.set.0;
     let leader = offer.from.node();
@@ -170,7 +180,7 @@ async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage
     true
 }
 
-/// Proposes the open entry whenever its time has come.
+/// Proposes the open entry to Raft whenever it is due, as decided by `Proposals::closes_at`.
 async fn close_entries(local: Rc<LocalReplica>) {
     loop {
         let closes_at = local.proposals.borrow().closes_at();
