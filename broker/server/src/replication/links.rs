@@ -47,7 +47,7 @@ impl LocalReplica {
     /// leading, or past the deadline. Unlike [`Self::is_current`], this ignores early acknowledgements. Cancel-safe.
     pub(crate) async fn becomes_current(&self, deadline: Instant) -> bool {
         let committed = self.state().committed();
-        self.leads_until(deadline, || self.state().applied() >= committed || self.store.refuses_appends()).await
+        self.wait_while_leading(deadline, || self.state().applied() >= committed || self.store.refuses_appends()).await
     }
 
     /// Waits until a partition's batches that were acknowledged early by `since` are applied, and returns true. Returns
@@ -55,12 +55,12 @@ impl LocalReplica {
     /// Cancel-safe.
     pub(crate) async fn shows_acknowledged(&self, id: PartitionId, since: Instant, deadline: Instant) -> bool {
         let index = self.acknowledged_by(id, since);
-        self.leads_until(deadline, || self.state().applied() >= index).await
+        self.wait_while_leading(deadline, || self.state().applied() >= index).await
     }
 
     /// Waits until `is_done` holds, checking it after each event. Returns true as soon as it does, whatever the role.
     /// Until then, returns false if the role is not `Leading` or the deadline passes.
-    async fn leads_until(&self, deadline: Instant, is_done: impl Fn() -> bool) -> bool {
+    async fn wait_while_leading(&self, deadline: Instant, is_done: impl Fn() -> bool) -> bool {
         while !is_done() {
             if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.changed.notified()).await.is_err()
             {

@@ -209,7 +209,7 @@ impl LocalReplica {
             return self.fail(&error);
         }
 
-        self.report_recovery_changes();
+        self.log_recovery_changes();
         self.log_early_ack_loss();
         self.forget_old_readers();
         self.early_acks.trim(self.state().applied());
@@ -245,7 +245,7 @@ impl LocalReplica {
 
     /// Logs when this replica starts or finishes recovering from lost writes, and when the other voters' responses show
     /// that a majority is recovering.
-    fn report_recovery_changes(&self) {
+    fn log_recovery_changes(&self) {
         let set = self.config.set.0;
         let has_recovering_majority = self.state().has_found_recovering_majority();
         let had_recovering_majority = self.had_recovering_majority.replace(has_recovering_majority);
@@ -402,7 +402,7 @@ impl LocalReplica {
                 Role::Elected | Role::Leading => "a leadership transfer started",
             };
             tracing::info!(set, term, reason, "no longer the leader of a replica set");
-            self.proposals.borrow_mut().abandon();
+            self.proposals.borrow_mut().abandon_open_entry();
             if !Mutation::StagedBatchesKept.is_active() {
                 self.store.unstage(self.config.set);
             }
@@ -549,11 +549,11 @@ impl LocalReplica {
             return Err(ErrorCode::NotLeader);
         }
 
-        let written = write(self.proposals.borrow_mut().body())?;
+        let written = write(self.proposals.borrow_mut().open_body())?;
         if durability == Durability::Replicated {
             self.proposals.borrow_mut().request_receipts();
         }
-        let outcome = self.proposals.borrow().newest(self.state().applied());
+        let outcome = self.proposals.borrow().newest_outcome(self.state().applied());
 
         if is_large {
             self.close_entry();
@@ -587,7 +587,7 @@ impl PendingProposal {
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
         self.outcome.decided.wait().await;
         let replica = self.replica;
-        let index = replica.proposals.borrow().outcome(&self.outcome)?;
+        let index = replica.proposals.borrow().result_of(&self.outcome)?;
 
         let majority = replica.state().members().voters.len() / 2 + 1;
         while self.min_insync_replicas > majority && replica.state().copies(index) < self.min_insync_replicas {

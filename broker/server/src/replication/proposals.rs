@@ -99,7 +99,7 @@ impl Proposals {
     }
 
     /// Returns the open entry's body for appending operations, and takes a buffer for it if it has none yet.
-    pub(super) fn body(&mut self) -> &mut Vec<u8> {
+    pub(super) fn open_body(&mut self) -> &mut Vec<u8> {
         if self.open.capacity() == 0 {
             self.open = self.buffers.take(self.last_closed_bytes).into();
         }
@@ -113,7 +113,7 @@ impl Proposals {
 
     /// Returns the outcome of the newest entry, open or closed, which succeeds only after all earlier ones. If there is
     /// none, returns an outcome that has already succeeded at index `applied`.
-    pub(super) fn newest(&self, applied: u64) -> Rc<ProposalOutcome> {
+    pub(super) fn newest_outcome(&self, applied: u64) -> Rc<ProposalOutcome> {
         if !self.open.is_empty() {
             return Rc::clone(&self.open_outcome);
         }
@@ -188,7 +188,7 @@ impl Proposals {
 
     /// Returns the index at which a decided entry was applied. If it wasn't, returns `RequestTimedOut` if its deadline
     /// has passed by now, and `NotLeader` otherwise.
-    pub(super) fn outcome(&self, outcome: &ProposalOutcome) -> Result<u64, ErrorCode> {
+    pub(super) fn result_of(&self, outcome: &ProposalOutcome) -> Result<u64, ErrorCode> {
         match outcome.index.get() {
             Some(index) => Ok(index),
             None if self.is_overdue(outcome) => Err(ErrorCode::RequestTimedOut),
@@ -203,7 +203,7 @@ impl Proposals {
 
     /// Drops the open entry and fails its requests, because the leader has stopped serving (rule G14). Closed entries
     /// are left to [`Self::decide`].
-    pub(super) fn abandon(&mut self) {
+    pub(super) fn abandon_open_entry(&mut self) {
         self.open = Vec::new();
         self.wants_receipts = false;
         std::mem::take(&mut self.open_outcome).decide(None);
@@ -292,7 +292,7 @@ mod tests {
 
         proposals.decide(None, 1);
         assert_eq!(early_acks(), [None, Some(2), Some(3), None]);
-        assert_eq!(proposals.outcome(&outcomes[0]), Ok(1));
-        assert_eq!(proposals.outcome(&outcomes[3]), Err(ErrorCode::NotLeader));
+        assert_eq!(proposals.result_of(&outcomes[0]), Ok(1));
+        assert_eq!(proposals.result_of(&outcomes[3]), Err(ErrorCode::NotLeader));
     }
 }
