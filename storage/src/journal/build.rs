@@ -25,12 +25,12 @@ pub(crate) struct BuiltCommit {
 }
 
 impl Journal {
-    /// Moves as many entries as fit from the queue into the next commit, and encodes it into `image`. For each entry
-    /// that the commit completes, pushes an effect that the caller must apply once the commit is durable.
+    /// Moves as many entries as fit from the queue into the next commit, and encodes it into `commit_buffer`. For each
+    /// entry that the commit completes, pushes an effect that the caller must apply once the commit is durable.
     pub(crate) fn build_commit(
         &self,
         config: &StoreConfig,
-        image: &mut [u8],
+        commit_buffer: &mut [u8],
         effects: &mut Vec<EntryEffect>,
         now: Instant,
         now_ms: i64,
@@ -42,7 +42,7 @@ impl Journal {
         let index_max = state.search.index_max();
         let used = state.used.back_mut().expect("the commit loop took a file");
         let remaining = used.bytes_left() as usize;
-        let limit = image.len().min(remaining);
+        let limit = commit_buffer.len().min(remaining);
 
         let fields = CommitHeaderFields {
             journal_id: self.id,
@@ -52,7 +52,7 @@ impl Journal {
             previous_checksum: state.previous_checksum,
             written_at_ms: now_ms,
         };
-        let mut writer = CommitWriter::new(&mut image[..limit], fields);
+        let mut writer = CommitWriter::new(&mut commit_buffer[..limit], fields);
 
         while state.queue.front().is_some_and(|first| first.index <= index_max) {
             if let Some(later) = state.queue.get(LOOK_AHEAD).and_then(|later| later.entry.partition.as_deref()) {
@@ -105,7 +105,8 @@ fn writer_fits(writer: &CommitWriter<'_>, payload_bytes: usize) -> bool {
     writer.capacity() >= payload_bytes && (payload_bytes > 0 || writer.capacity() > 0)
 }
 
-/// Copies the next `bytes` of an entry's payload into commit `sequence`, which goes into journal file `file`.
+/// Copies the next `bytes` of an entry's payload into commit `sequence`, which goes into journal file `file`, and
+/// counts them as sent. If the entry has a partition's records, also makes that partition pin the file.
 fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, bytes: usize, sequence: u64, file: u64) {
     assert!(indexed.sent_bytes + bytes <= indexed.entry.payload_bytes, "a fragment lies within its entry");
 
@@ -155,6 +156,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
     }
 }
 
+/// Converts an entry whose last fragment is in a commit. Its flush interval, if it has one, starts at `now`.
 fn effect_of(indexed: IndexedEntry, now: Instant) -> EntryEffect {
     let entry = indexed.entry;
     EntryEffect {

@@ -29,8 +29,9 @@ use crate::write::removal::freer;
 use crate::write::witness::{create_witness, witness_loop};
 use crate::write::write_back::{WRITE_BACK_TASKS, write_back_task};
 
-/// Creates a new journal for the recovered partitions. When this returns, their tails and a first checkpoint are
-/// durable in it, so the node can switch over from the old journals. See [`crate::Store::create`].
+/// Creates a new journal for the recovered partitions, and spawns the commit loop and the other background tasks. When
+/// this returns, the partitions' tails and a first checkpoint are durable in it, so the node can switch over from the
+/// old journals. See [`crate::Store::create`].
 pub(crate) async fn create(
     shard: &Shard,
     data_dir: &Path,
@@ -53,13 +54,13 @@ pub(crate) async fn create(
     with_all_reserves(&core, async || prepare_directories(shard, data_dir, &core.journal.directory).await).await?;
     with_all_reserves(&core, async || create_witness(&core).await).await?;
     let first = create_first_file(&core).await?;
-    let commits_in_flight = match core.config.commits_in_flight {
+    let commits_in_flight_max = match core.config.commits_in_flight {
         Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
         None => overlap::measure(shard, &first).await?,
     };
     core.journal.end_file(Some(first));
 
-    shard.spawn(commit_loop(core.clone(), commits_in_flight));
+    shard.spawn(commit_loop(core.clone(), commits_in_flight_max));
     for rank in 0..WRITE_BACK_TASKS {
         shard.spawn(write_back_task(core.clone(), rank));
     }
@@ -132,8 +133,9 @@ async fn carry_tails(core: &Rc<Core>) -> Result<(), StorageError> {
     core.all_durable(waits).await
 }
 
-/// Creates the first file of a journal. On a full disk, it is just large enough for the recovered tails and a few
-/// commits.
+/// Creates the first file of a journal. If a normal one doesn't fit, marks the disk as full, and uses the reserves for
+/// one that is just large enough for the recovered tails and a few commits. If that doesn't fit either, removes the new
+/// journal's directory and fails.
 async fn create_first_file(core: &Core) -> Result<JournalFile, StorageError> {
     let directory = &core.journal.directory;
     match create_file(core, 0, core.config.journal_file_bytes).await {
@@ -158,7 +160,8 @@ async fn sync_dir(shard: &Shard, path: &Path) -> Result<(), StorageError> {
     shard.fs().sync_dir(path).await.during("sync directory", path)
 }
 
-/// Durably creates an empty directory for the journal, and the parent directories of journals and partitions.
+/// Durably creates an empty directory for the journal, deleting any that is already there, and the parent directories
+/// of journals and partitions.
 async fn prepare_directories(shard: &Shard, data_dir: &Path, journal: &Path) -> Result<(), StorageError> {
     let fs = shard.fs();
     // A start that died before it was committed may have left this directory. Nothing in it was acknowledged.

@@ -80,13 +80,16 @@ use crate::format::witness::{self, SegmentDamage, Witness};
 use crate::recovery::consistency;
 use crate::recovery::replay::{Replay, ReplayedJournal};
 use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
-use crate::space::reserve::remove_reserves_but;
+use crate::space::reserve::remove_reserves_except;
 use crate::state::recovered::{
     AssignedIds, CommittedStart, CutReport, DamagedJournal, LostRecords, RecoveredPartition, RecoveryProgress,
     RecoveryReport, RecoveryResult,
 };
 
-/// Returns the directory of one journal.
+/// The number of hex digits with which a journal directory's name begins. Must match the format in [`journal_dir`].
+const INCARNATION_DIGITS: usize = 16;
+
+/// Returns the directory of one journal: `journals/<incarnation>-<shard>`, with both numbers in hex.
 pub(crate) fn journal_dir(data_dir: &Path, incarnation: Incarnation, shard: u16) -> PathBuf {
     data_dir.join("journals").join(format!("{:016x}-{shard:04x}", incarnation.0))
 }
@@ -95,7 +98,8 @@ pub(crate) fn journal_dir(data_dir: &Path, incarnation: Incarnation, shard: u16)
 /// that this node holds according to the metadata.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if acknowledged bytes are damaged. The operator must decide, and nothing is changed.
+/// [`StorageError::Corrupt`] if acknowledged bytes are damaged. The operator must decide. No record is discarded,
+/// but replay may already have written intact ones into their segments.
 /// [`StorageError::Io`] if the disk fails.
 pub async fn recover(
     shard: &Shard,
@@ -261,7 +265,8 @@ fn check_partitions(
     Ok(())
 }
 
-/// Applies the accepted commits of one journal, and notes the gaps between them.
+/// Applies the accepted commits of one journal, notes the gaps between them, and finishes the replay, which writes and
+/// syncs segments. Counts the entries in `report`.
 async fn replay_commits(
     mut replay: Replay<'_>,
     scan: &JournalScan,
@@ -392,30 +397,39 @@ async fn was_committed(shard: &Shard, journal: &Path) -> Result<bool, StorageErr
     }
 }
 
-/// Returns the start to which a journal directory belongs; `None` for any other name.
+/// Returns the incarnation with which a journal directory's name begins, or `None` if it doesn't begin with one.
 fn incarnation_of(name: &str) -> Option<Incarnation> {
-    u64::from_str_radix(name.get(..16)?, 16).ok().map(Incarnation)
+    u64::from_str_radix(name.get(..INCARNATION_DIGITS)?, 16).ok().map(Incarnation)
 }
 
-/// Removes the journals of earlier starts, and the reserves of shards that no longer exist. Call it once the start
-/// `current` is committed. It is safe to interrupt, because the next start finishes the job.
+/// Returns the shard index in a name that [`journal_dir`] has built, or `None` if the name has none.
+fn shard_index_of(name: &str) -> Option<u16> {
+    u16::from_str_radix(name.get(INCARNATION_DIGITS + "-".len()..)?, 16).ok()
+}
+
+/// Frees the disk space that other runs of this node have left behind. `current` identifies the running one.
+///
+/// Removes the journals of every other incarnation, and then the *reserve* of every shard that has no current journal.
+/// A reserve is a file that holds disk space back, so that its shard can finish its work on a full disk.
+///
+/// Call this only once the node state names `current`, because recovery needs the old journals until then. It is safe
+/// to interrupt, because the next start finishes the job.
 ///
 /// # Errors
 /// The error of the file system. Nothing depends on the removal.
 pub async fn remove_old_journals(shard: &Shard, data_dir: &Path, current: Incarnation) -> Result<(), StorageError> {
     let fs = shard.fs();
     let journals = data_dir.join("journals");
-    let mut shards = Vec::new();
+    let mut current_shards = Vec::new();
     for entry in fs.read_dir(&journals).await.during("retire", &journals)? {
         let incarnation = incarnation_of(&entry.name);
         if entry.is_dir && incarnation.is_some_and(|incarnation| incarnation != current) {
             let path = journals.join(&entry.name);
             fs.remove_dir_all(&path).await.during("retire", &path)?;
         } else if incarnation.is_some() {
-            // This is a current journal, whose name ends with the index of its shard.
-            shards.extend(entry.name.get(17..).and_then(|hex| u16::from_str_radix(hex, 16).ok()));
+            current_shards.extend(shard_index_of(&entry.name));
         }
     }
 
-    remove_reserves_but(shard, data_dir, &shards).await
+    remove_reserves_except(shard, data_dir, &current_shards).await
 }

@@ -55,6 +55,7 @@ pub(crate) struct Replay<'a> {
     tail_bytes: usize,
     /// The total size of the tails right after the last write-back, which leaves their partial blocks in memory.
     remainder_bytes: usize,
+    /// The partitions that this node holds according to the metadata.
     live: &'a BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
     assignment_epochs: AssignmentEpochs,
@@ -107,7 +108,8 @@ impl<'a> Replay<'a> {
         self.sets.note_gap();
     }
 
-    /// Applies every entry of one commit. Returns the number of entries.
+    /// Applies every entry of one commit, and then writes the tails back to their segments if they have grown too
+    /// large. Returns the number of entries, including fragments and skipped ones.
     pub(crate) async fn apply_commit(
         &mut self,
         bytes: &[u8],

@@ -170,7 +170,7 @@ impl JournalScan {
 /// What recovery does when acknowledged records cannot be recovered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LossPolicy {
-    /// Refuse to start, and change nothing.
+    /// Refuse to start, and discard nothing.
     #[default]
     Refuse,
     /// Start without these records, and report them. Only the operator may decide this.
@@ -401,7 +401,8 @@ async fn repair_next(
     Ok(Some((CommitRef { repaired: Some(Rc::new(repaired.commit)), ..reference }, report)))
 }
 
-/// Reads both checkpoint slots. Returns the newest valid checkpoint, and a description of each slot that was unusable.
+/// Syncs and reads both checkpoint slots. Returns the newest valid checkpoint, and a description of each slot that
+/// exists but is unusable. Fails if none is valid, or if one has a newer format.
 async fn read_checkpoint(
     shard: &Shard,
     directory: &Path,
@@ -549,8 +550,8 @@ impl InvalidBlocks {
         ends
     }
 
-    /// Forgets the chain's next commit once it has been repaired or given up. Otherwise we might later mistake it for a
-    /// torn tail, for example if the damage has changed its sequence.
+    /// Forgets the chain's next commit once it has been repaired or given up, and any foreign block too. Otherwise we
+    /// might later mistake them for a torn tail, for example if the damage has changed the commit's sequence.
     fn forget_next(&mut self, chain: &Chain) {
         if let Some(location) = self.next_commit(chain).map(|damaged| damaged.location) {
             self.damaged.retain(|damaged| damaged.location != location);

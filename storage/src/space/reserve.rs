@@ -50,7 +50,7 @@ async fn give_way_at_start(shard: &Shard, data_dir: &Path) -> Result<bool, Stora
 }
 
 /// Removes the reserves of shards that this start does not have. Nothing depends on the removal.
-pub(crate) async fn remove_reserves_but(shard: &Shard, data_dir: &Path, shards: &[u16]) -> Result<(), StorageError> {
+pub(crate) async fn remove_reserves_except(shard: &Shard, data_dir: &Path, shards: &[u16]) -> Result<(), StorageError> {
     let kept: Vec<String> = shards.iter().map(|index| name(*index)).collect();
     for (path, _) in list(shard, data_dir).await? {
         if !kept.iter().any(|name| path.ends_with(name)) {
@@ -216,9 +216,9 @@ mod tests {
             let next = Reserve::new(&shard, Path::new("/data"), 3, 30_000);
             next.adopt().await.expect("there");
             assert_eq!(next.size_bytes(), 120_000, "the next start finds it");
-            remove_reserves_but(&shard, Path::new("/data"), &[0, 3]).await.expect("nothing to do");
+            remove_reserves_except(&shard, Path::new("/data"), &[0, 3]).await.expect("nothing to do");
             let left = shard.fs().free_bytes(Path::new("/data")).await.expect("known");
-            remove_reserves_but(&shard, Path::new("/data"), &[0, 1, 2]).await.expect("removed");
+            remove_reserves_except(&shard, Path::new("/data"), &[0, 1, 2]).await.expect("removed");
             (left, shard.fs().free_bytes(Path::new("/data")).await.expect("known"))
         });
         assert_eq!(outcome, SimOutcome::Done((80_000, 200_000)));

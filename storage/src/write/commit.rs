@@ -40,11 +40,15 @@ const PACED_BYTES_MAX: usize = 256 * 1024;
 
 /// The commit loop's next action.
 enum Step {
+    /// Writes the next commit from the queue.
     Commit,
+    /// Issues an fdatasync for the commits that are written but not durable yet.
     Sync,
     /// Takes the next journal file, because an erasure has ended the current one.
     NextFile,
+    /// Sleeps until the journal signals work, or until the deadline if there is one.
     Wait(Option<Instant>),
+    /// Ends the loop once all overlapping commits have landed.
     Stop,
 }
 
@@ -61,6 +65,7 @@ struct CommitOrder {
 }
 
 impl CommitOrder {
+    /// Waits until commit `sequence` has landed. That doesn't imply that its write succeeded or is durable.
     async fn wait_landed(&self, sequence: u64) {
         while self.landed.get() < sequence {
             self.landed_changed.notified().await;
@@ -71,13 +76,16 @@ impl CommitOrder {
 /// The task that writes a commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Writer {
+    /// [`commit_loop`], which chooses how each of its commits is synced.
     Loop,
+    /// An [`overlap_loop`], whose writes always sync themselves.
     Overlap,
 }
 
 /// Entries that were written and not yet synced.
 #[derive(Default)]
 struct UnsyncedEntries {
+    /// The updates to apply once the entries are durable, in journal order.
     effects: Vec<EntryEffect>,
     /// Time by which the fdatasync of all of them must have ended.
     sync_by: Option<Instant>,
@@ -127,27 +135,31 @@ impl DiskTimings {
     }
 }
 
-/// Writes and syncs the queued entries, one group commit after another, until the store is drained or poisoned.
-pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
+/// Writes and syncs the queued entries, one group commit after another, until the store is drained or poisoned, and
+/// then ends the store. A failed write or sync poisons the log. This loop has one commit in flight at a time, and
+/// spawns an [`overlap_loop`] for each further one that `commits_in_flight_max` allows.
+pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight_max: usize) {
     let order = Rc::new(CommitOrder::default());
-    for _ in 1..commits_in_flight {
+    for _ in 1..commits_in_flight_max {
         core.shard.spawn(overlap_loop(core.clone(), order.clone()));
     }
 
-    // Run this task before others, because every producer waits for it.
+    // Have the scheduler run this task before other ready ones, because every producer waits for it.
     core.shard.prefer(true);
-    let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
+    let mut commit_buffer = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
     let mut last_commit_at = core.shard.now();
-    // The watch lets replicas stop acknowledging early when the disk stalls.
-    let watched = core.config.disk_watch.add_writer();
+    // Tells all shards when our current commit or sync began, so that replicas stop acknowledging early in a stall.
+    let stall_watch = core.config.disk_watch.add_writer();
 
     loop {
         let step = next_step(&core, &unsynced, last_commit_at);
         let is_committing = matches!(step, Step::Commit | Step::Sync);
         core.background.set_committing(is_committing);
         if is_committing {
-            watched.begin(core.shard.now());
+            // The wait for a turn on a throttled device counts too. Replicas use the watch to judge whether their
+            // entries will be durable soon, and pacing delays those just as a slow write does.
+            stall_watch.begin(core.shard.now());
         }
 
         let result = match step {
@@ -166,15 +178,15 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                 continue;
             }
             Step::Sync => sync(&core, &mut unsynced).await,
-            Step::NextFile => write_directly_and_switch_file(&core, &order, &mut unsynced).await,
+            Step::NextFile => prepare_next_commit(&core, &order, &mut unsynced).await,
             Step::Commit => {
                 let mut result = wait_for_turn(&core, &mut unsynced).await;
                 if result.is_ok() {
-                    result = write_directly_and_switch_file(&core, &order, &mut unsynced).await;
+                    result = prepare_next_commit(&core, &order, &mut unsynced).await;
                 }
                 if result.is_ok() {
-                    order.may_overlap.set(commits_in_flight > 1 && !core.pacer.is_pacing());
-                    (result, image) = commit(&core, &order, Writer::Loop, image, &mut unsynced).await;
+                    order.may_overlap.set(commits_in_flight_max > 1 && !core.pacer.is_pacing());
+                    (result, commit_buffer) = commit(&core, &order, Writer::Loop, commit_buffer, &mut unsynced).await;
                     order.may_overlap.set(false);
                 }
                 last_commit_at = core.shard.now();
@@ -186,7 +198,7 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
             core.poison(error);
             break;
         }
-        watched.finish();
+        stall_watch.finish();
     }
 
     core.end();
@@ -194,11 +206,12 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
 
 /// Writes additional commits while the commit loop's own write is in flight. Runs until the store stops.
 async fn overlap_loop(core: Rc<Core>, order: Rc<CommitOrder>) {
+    // Producers wait for these commits too, so this task gets the same scheduling priority as the commit loop.
     core.shard.prefer(true);
     let journal = &core.journal;
     let mut unsynced = UnsyncedEntries::default();
-    let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
-    let watched = core.config.disk_watch.add_writer();
+    let mut commit_buffer = AlignedBuf::zeroed(core.config.commit_bytes_max);
+    let stall_watch = core.config.disk_watch.add_writer();
 
     while core.lifecycle.is_running() {
         if order.may_overlap.get()
@@ -206,12 +219,12 @@ async fn overlap_loop(core: Rc<Core>, order: Rc<CommitOrder>) {
             && !journal.may_have_direct_writes()
             && journal.has_commit_capacity(&core.config)
         {
-            watched.begin(core.shard.now());
+            stall_watch.begin(core.shard.now());
             let result;
-            (result, image) = commit(&core, &order, Writer::Overlap, image, &mut unsynced).await;
+            (result, commit_buffer) = commit(&core, &order, Writer::Overlap, commit_buffer, &mut unsynced).await;
             // A failure has poisoned the log.
             if result.is_ok() {
-                watched.finish();
+                stall_watch.finish();
             }
         } else {
             journal.work.notified().await;
@@ -219,7 +232,8 @@ async fn overlap_loop(core: Rc<Core>, order: Rc<CommitOrder>) {
     }
 }
 
-/// Decides what to do next. A sync whose deadline is near comes first, then queued entries, and then idle work.
+/// Decides what to do next. A poisoned log stops immediately. Otherwise a sync whose deadline is near comes first, then
+/// queued entries, and then idle work.
 fn next_step(core: &Core, unsynced: &UnsyncedEntries, last_commit_at: Instant) -> Step {
     let now = core.shard.now();
     if core.lifecycle.is_poisoned() {
@@ -247,20 +261,22 @@ fn next_step(core: &Core, unsynced: &UnsyncedEntries, last_commit_at: Instant) -
     if core.lifecycle.is_stopping() { Step::Stop } else { Step::Wait(None) }
 }
 
-/// Builds one commit from the queue, writes it, and acknowledges batches at the level `written`. If the write syncs
-/// itself, also applies the entries as durable. Hands the buffer `image` back for reuse.
+/// Builds one commit from the queue, writes it, waits for all earlier commits to land, and acknowledges batches at the
+/// level `written`. If the write syncs itself, also applies the entries as durable. Otherwise they stay in `unsynced`
+/// for a later [`sync`]. A failed write poisons the log. Hands `commit_buffer` back for reuse, even after an error.
 async fn commit(
     core: &Rc<Core>,
     order: &CommitOrder,
     writer: Writer,
-    mut image: AlignedBuf,
+    mut commit_buffer: AlignedBuf,
     unsynced: &mut UnsyncedEntries,
 ) -> (Result<(), StorageError>, AlignedBuf) {
-    image.set_len(core.config.commit_bytes_max);
+    commit_buffer.set_len(core.config.commit_bytes_max);
     let earlier = unsynced.effects.len();
     let begun = core.shard.now();
-    let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
-    image.set_len(built.bytes);
+    let built =
+        core.journal.build_commit(&core.config, &mut commit_buffer, &mut unsynced.effects, begun, core.shard.wall_ms());
+    commit_buffer.set_len(built.bytes);
 
     // Choose between a write that syncs itself and a separate fdatasync.
     let mut is_synced = writer == Writer::Overlap || unsynced.may_sync_with_write();
@@ -278,10 +294,10 @@ async fn commit(
         core.journal.work.notify_all();
     }
 
-    let (written, image) = if is_synced {
-        built.file.file.write_synced_at(image, built.position).await
+    let (written, commit_buffer) = if is_synced {
+        built.file.file.write_synced_at(commit_buffer, built.position).await
     } else {
-        built.file.file.write_at(image, built.position).await
+        built.file.file.write_at(commit_buffer, built.position).await
     };
     if let Err(error) = written {
         core.poison(StorageError::io("journal write", &built.file.path, error));
@@ -296,7 +312,7 @@ async fn commit(
     order.landed_changed.notify_all();
     // The log may have been poisoned by another commit that was in flight.
     if let Err(error) = core.lifecycle.check_poison() {
-        return (Err(error), image);
+        return (Err(error), commit_buffer);
     }
 
     core.metrics.count(|stats| {
@@ -333,10 +349,11 @@ async fn commit(
     if is_synced {
         note_synced(core, unsynced, issued);
     }
-    (Ok(()), image)
+    (Ok(()), commit_buffer)
 }
 
-/// Waits for the turn of the next commit, if the device throttles. The commit grows meanwhile.
+/// Waits for the next commit's turn if the device throttles, so that the commit grows meanwhile. Doesn't wait if
+/// [`PACED_BYTES_MAX`] are already queued. Syncs earlier commits first if the wait would make them miss their deadline.
 async fn wait_for_turn(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
     if !core.pacer.is_pacing() || core.journal.queued_bytes() >= PACED_BYTES_MAX {
         return Ok(());
@@ -351,9 +368,13 @@ async fn wait_for_turn(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Resul
     core.lifecycle.check_poison()
 }
 
-/// Does the direct writes that must precede the next commit. Then switches to the next journal file if the current one
-/// is too full, because a commit never spans two files.
-async fn write_directly_and_switch_file(
+/// Does whichever of these two steps the next commit needs, which is usually neither:
+///
+/// 1. If the queue has batches that are worth a direct write, writes them into their segments.
+/// 2. If the current journal file is too full or was ended, switches to a free one, since a commit never spans two.
+///
+/// Before either step, syncs the commits in `unsynced`, which acknowledges their entries.
+async fn prepare_next_commit(
     core: &Rc<Core>,
     order: &CommitOrder,
     unsynced: &mut UnsyncedEntries,
@@ -384,7 +405,8 @@ async fn write_directly_and_switch_file(
     Ok(())
 }
 
-/// Issues one fdatasync for all commits that were written.
+/// Issues one fdatasync for the commits in `unsynced`, applies their entries as durable, and wakes their producers.
+/// Does nothing if there is no such commit.
 async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
     let Some(WrittenCommit { file: journal_file, .. }) = &unsynced.last_commit else { return Ok(()) };
     let issued = core.shard.now();
@@ -397,7 +419,8 @@ async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), Sto
     Ok(())
 }
 
-/// Finishes a sync that began at `issued`: applies the written entries in order, and wakes their producers.
+/// Finishes a sync that began at `issued`: records its duration, applies the entries in `unsynced` in order and removes
+/// them, and wakes their producers. Also tells the witness and write-back that more is durable.
 fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant) {
     let ended = core.shard.now();
     core.metrics.journal_sync.time(issued, ended);
@@ -433,8 +456,9 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
     core.write_back_if_ready();
 }
 
-/// Updates the partition or replica set of an entry that has become durable. For batches, this advances the durable
-/// end, which makes them eligible for write-back, and visible to consumers if the partition is not replicated.
+/// Updates the partition or replica set of an entry that has become durable, and fires its `done` signal if it has one.
+/// For batches, this advances the durable end, which makes them eligible for write-back, and visible to consumers if
+/// the partition is not replicated.
 fn apply(core: &Rc<Core>, effect: EntryEffect) {
     // Only the entries of replica sets have no partition.
     let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file, effect.index) };

@@ -262,7 +262,8 @@ fn replace_tail(
     Ok(())
 }
 
-/// Rolls over to a new segment at `base`, unless that is already the last one (row h).
+/// Rolls over to a new segment at `base`, unless that is already the last one (row h). First pads the tail and writes
+/// it into the old segment's file.
 async fn enter_segment(
     files: &SegmentFiles,
     partition: &mut ReplayedPartition,

@@ -172,8 +172,9 @@ impl ReplayedPartition {
         }
     }
 
-    /// Returns whether we depend on a fragment of `bytes` bytes whose entry cannot be put together. We usually do not,
-    /// because the journal file with the entry's start was only recycled once its data was synced in a segment.
+    /// Returns whether we depend on a fragment of `bytes` bytes whose entry cannot be put together, which is only so
+    /// for data that no segment has. That is unusual, because the journal file with the entry's start was only recycled
+    /// once its data was synced in a segment.
     pub(super) fn needs_orphan(&self, header: &EntryHeader, bytes: usize) -> bool {
         let segment = self.state.segments.iter().find(|segment| segment.base == header.segment_base);
         let is_synced = segment.is_some_and(|segment| header.position + bytes as u64 <= segment.bytes);
@@ -235,7 +236,8 @@ impl ReplayedPartition {
         self.batches.front().map_or(self.state.tail.len(), |batch| (batch.position - self.valid_bytes()) as usize)
     }
 
-    /// Completes the state once replay has ended.
+    /// Completes the state once replay has ended: reopens the checkpoint's empty segment if the log ends where it
+    /// begins, and records where the tail's first batch starts.
     pub(super) fn complete(&mut self) {
         self.reopen_unwritten();
         self.state.tail_first_batch = self.tail_first_batch();

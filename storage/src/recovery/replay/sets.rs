@@ -137,8 +137,11 @@ impl ReplayedSets {
         ResolvedPayload::Present(bytes)
     }
 
-    /// Reads the bodies of the remaining sparse entries from their segments, and returns the sets. Call it after
-    /// replay's last write, because replay may be what restores a block that the crash has torn.
+    /// Reads the bodies of the remaining sparse entries from their segments, and returns the sets. If a body is damaged
+    /// or missing, marks its set as incomplete. A read error does the same, except that it fails under
+    /// [`LossPolicy::Refuse`].
+    ///
+    /// Call it after replay's last write, because replay may be what restores a block that the crash has torn.
     pub(super) async fn finish(
         mut self,
         fs: &Fs,
