@@ -48,6 +48,7 @@ pub(crate) use queued_batches::{AppliedBatches, QueuedBatch};
 pub(crate) struct JournalFile {
     pub(crate) path: Rc<Path>,
     pub(crate) file: File,
+    /// Size of the file, which never changes.
     pub(crate) bytes: u64,
     /// End of the furthest commit since the file was filled with zeros.
     pub(crate) written_bytes: u64,
@@ -101,14 +102,20 @@ pub(crate) struct EntryEffect {
     pub(crate) index: u64,
     pub(crate) kind: EntryKind,
     pub(crate) partition: Option<SharedPartition>,
+    /// Log position after the entry's records. Meaningless for an entry without records.
     pub(crate) end: u64,
+    /// Offset after the entry's records, or the new log start for a `LogStart` entry.
     pub(crate) end_offset: Offset,
     pub(crate) payload_bytes: usize,
+    /// Number of batches that the entry appends.
     pub(crate) batches: usize,
+    /// The commit with the entry's first fragment.
     pub(crate) first_sequence: u64,
+    /// Number of the journal file with that commit.
     pub(crate) first_file: u64,
     /// The deadline for the fdatasync, or `None` if the commit is synced immediately.
     pub(crate) sync_by: Option<Instant>,
+    /// Fired once the entry is durable.
     pub(crate) done: Option<oneshot::Sender<()>>,
 }
 
@@ -134,10 +141,11 @@ struct JournalState {
     previous_checksum: u32,
     /// Oldest first. The last file takes commits.
     used: VecDeque<UsedFile>,
+    /// Files that replay doesn't need. The last one is used next.
     free: Vec<JournalFile>,
     /// The [`UsedFile::number`] that was assigned last.
     last_file_number: u64,
-    /// Set while another file is being created.
+    /// Set while a file is being created or erased. That file is in neither `used` nor `free`.
     is_preparing_file: bool,
     /// Tasks that are waiting for an entry, sorted by its index.
     written_waiters: VecDeque<(u64, Waker)>,
@@ -149,14 +157,18 @@ struct JournalState {
 /// How far an entry must get before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckLevel {
+    /// The commit's write has completed, but a power cut may still lose it.
     Written,
+    /// The commit is synced.
     Durable,
 }
 
 /// A shard's write-ahead log, shared by all of its partitions and replica sets.
 pub(crate) struct Journal {
     pub(crate) directory: PathBuf,
+    /// Identifies this journal in its commits, checkpoints and witness.
     pub(crate) id: u64,
+    /// The start of the node that created this journal.
     pub(crate) incarnation: Incarnation,
     state: RefCell<JournalState>,
     /// Signals that an entry was queued, that a file was ended, or that the store stops.
@@ -191,8 +203,8 @@ impl Journal {
         }
     }
 
-    /// Queues an entry and returns its index, which fixes the order of the journal. The permit guarantees that there is
-    /// capacity.
+    /// Queues an entry, wakes the commit loop, and returns the entry's index, which fixes the order of the journal.
+    /// Spends the permit, which guarantees that there is capacity.
     pub(crate) fn enqueue(&self, entry: QueuedEntry, permit: Reservation) -> u64 {
         assert!(permit.bytes() >= entry.payload_bytes, "the permit is for this entry");
         permit.spend();
@@ -259,7 +271,8 @@ impl Journal {
         self.state.borrow().queued_bytes
     }
 
-    /// Returns whether any task is waiting for a queued entry.
+    /// Returns whether the queue has an entry that must be committed without delay, because a task is waiting for it or
+    /// for a later one.
     pub(crate) fn has_urgent(&self) -> bool {
         let state = self.state.borrow();
         state.queue.front().is_some_and(|first| first.index <= state.urgent_index)
@@ -271,7 +284,7 @@ impl Journal {
         drop(dropped);
     }
 
-    /// Notes that the write of every entry up to `index` has completed.
+    /// Notes that the write of every entry up to `index` has completed, and wakes the tasks that wait for that.
     pub(crate) fn note_written(&self, index: u64) {
         let mut state = self.state.borrow_mut();
         assert!(index <= state.queued_index, "only a queued entry is written");
@@ -287,7 +300,9 @@ impl Journal {
         self.wake_reached();
     }
 
-    /// Notes that commit `sequence` and all before it are durable, and so is every entry up to `index`.
+    /// Notes that commit `sequence` and all before it are durable, and so is every entry up to `index`. Wakes the tasks
+    /// that wait for those entries. `index` is `None` if the commits completed no entry, because they only held
+    /// fragments.
     pub(crate) fn note_durable(&self, sequence: u64, index: Option<u64>) {
         let mut state = self.state.borrow_mut();
         assert!(sequence <= state.sequence, "only a built commit becomes durable");
@@ -367,7 +382,7 @@ impl Journal {
     }
 
     /// Returns the newest file that the next recycling releases: the last one of the older half, or the last full one
-    /// with `all`.
+    /// with `all`. Returns `None` if no file is full.
     pub(crate) fn recycling_target(&self, all: bool) -> Option<u64> {
         let state = self.state.borrow();
         let count = if all { state.used.len().saturating_sub(1) } else { state.used.len() / 2 };
@@ -399,7 +414,8 @@ impl Journal {
         }
     }
 
-    /// Releases every used file up to `number`, but never the current one.
+    /// Moves every used file up to `number` to the free files, but never the current one. A durable checkpoint must
+    /// already start replay after them, because they may now be overwritten.
     pub(crate) fn release(&self, number: u64) {
         let mut state = self.state.borrow_mut();
         while state.used.len() > 1 && state.used.front().is_some_and(|used| used.number <= number) {
@@ -409,7 +425,7 @@ impl Journal {
         }
     }
 
-    /// Returns the number of files, including the one that is being created.
+    /// Returns the number of files, including one that is being created or erased.
     pub(crate) fn file_count(&self) -> usize {
         let state = self.state.borrow();
         state.used.len() + state.free.len() + usize::from(state.is_preparing_file)
@@ -420,12 +436,12 @@ impl Journal {
         config.journal_files_max().max(self.files_needed.get())
     }
 
-    /// Lets the journal have this many files until the next start.
+    /// Lets the journal have `count` files, even if that exceeds the configured limit. Replaces any earlier allowance.
     pub(crate) fn allow_files(&self, count: usize) {
         self.files_needed.set(count);
     }
 
-    /// Returns whether another file is being created, or may be.
+    /// Returns whether a file is being created or erased, or the limit allows another one.
     pub(crate) fn can_grow(&self, config: &StoreConfig) -> bool {
         self.state.borrow().is_preparing_file || self.file_count() < self.files_max(config)
     }
@@ -466,10 +482,12 @@ impl Journal {
         self.checkpoint_generation.get() + 1
     }
 
+    /// Returns the size of the last checkpoint, including its second copy.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         self.checkpoint_bytes.get()
     }
 
+    /// Notes that a checkpoint is durable, so that the next one goes into the other slot.
     pub(crate) fn note_checkpoint(&self, generation: u64, bytes: u64) {
         self.checkpoint_generation.set(generation);
         self.checkpoint_bytes.set(bytes);

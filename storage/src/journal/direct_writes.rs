@@ -115,7 +115,8 @@ impl Journal {
         }
     }
 
-    /// Returns whether direct writes have added a journal's worth of bytes, and if so resets the count.
+    /// Returns whether direct writes have added a journal's worth of bytes, and if so resets the count. The caller must
+    /// then write a checkpoint.
     pub(crate) fn take_checkpoint_due(&self, config: &StoreConfig) -> bool {
         let is_due = self.direct_write_bytes.get() >= config.journal_bytes_max;
         if is_due {

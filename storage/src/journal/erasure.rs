@@ -28,8 +28,9 @@ impl Journal {
         self.state.borrow().used.back().is_some_and(|used| used.is_ended)
     }
 
-    /// Ends the current file if it is marked, so that the commit loop takes another one. `can_spare` returns whether
-    /// the journal can do without that much capacity (rule J8).
+    /// Ends the current file, so that the commit loop takes another one. Does nothing unless the file is marked, the
+    /// next free one is not, and `can_spare` says that the journal can do without the capacity that is left in it (rule
+    /// J8).
     pub(crate) fn end_marked_current(&self, config: &StoreConfig, can_spare: impl Fn(u64) -> bool) {
         let Some(bytes_left) = self.bytes_left_in_endable_file() else { return };
         if can_spare(config.file_capacity(bytes_left))

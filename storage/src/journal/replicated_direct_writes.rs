@@ -158,7 +158,7 @@ impl ReplicatedDirectWrites {
         self.direct_writes.borrow_mut().get_mut(&origin).expect("the caller has found it").applied_end = Some(end);
     }
 
-    /// Returns the direct write whose applied batch ends at a log position.
+    /// Returns the direct write whose applied batch ends exactly at log position `end`.
     pub(crate) fn applied_up_to(&self, partition: &Partition, end: u64) -> Option<ReplicatedDirectWrite> {
         if self.is_empty() {
             return None;

@@ -37,6 +37,7 @@ impl SetLogs {
         *self.durable.borrow_mut() = sets;
     }
 
+    /// Returns a copy of all sets as of their last durable writes.
     pub(crate) fn durable(&self) -> StoredSets {
         self.durable.borrow().clone()
     }
@@ -56,7 +57,8 @@ impl SetLogs {
         self.in_flight.borrow_mut().push_back((set, write));
     }
 
-    /// Notes that the oldest write is durable. It begins in `file`, and has this index in the journal.
+    /// Applies the oldest write in flight to the durable state, and forgets the direct writes of the entries that it
+    /// removes. The write begins in `file`, and has this index in the journal.
     pub(crate) fn note_durable(&self, file: u64, journal_index: u64) {
         let (set, write) = self.in_flight.borrow_mut().pop_front().expect("the write was queued");
         let mut durable = self.durable.borrow_mut();

@@ -8,7 +8,7 @@
 //! within a segment. At all times
 //!
 //! ```text
-//! synced <= written <= align_down(durable) <= durable <= appended
+//! synced <= written <= align_up(durable)    and    durable <= appended
 //! ```
 //!
 //! - `appended`: position of the next batch.
@@ -113,12 +113,16 @@ pub(crate) enum Phase {
 /// A partition that its owner shard uses in several tasks.
 pub(crate) type SharedPartition = Rc<RefCell<Partition>>;
 
+/// One partition's log in memory. `appended`, `durable`, `written` and `synced` are *log positions*, which count bytes
+/// across all segments and are assigned anew at every start. Fields of type [`Offset`] count records instead.
 pub(crate) struct Partition {
     pub(crate) id: PartitionId,
     pub(crate) config: PartitionConfig,
     pub(crate) phase: Phase,
     pub(crate) assignment_epoch: AssignmentEpoch,
+    /// The leader epoch of the last appended batch.
     pub(crate) leader_epoch: LeaderEpoch,
+    /// The first offset that readers may ask for. The first segment may still hold earlier records.
     pub(crate) log_start: Offset,
     /// A log start, and the leader epoch of its batch once that was read.
     pub(crate) start_epoch: Option<(Offset, LeaderEpoch)>,
@@ -135,9 +139,14 @@ pub(crate) struct Partition {
     /// Segments whose files must stay although the log does not have them: the last checkpoint may still name them, or
     /// compaction is writing them.
     pub(crate) leaving: Vec<SegmentId>,
+    /// Log position, in bytes, at which the next append begins. The bytes before it may still be only in memory.
     pub(crate) appended: u64,
+    /// Log position, in bytes, up to which the log survives a crash, because its journal commits are synced.
     pub(crate) durable: u64,
+    /// Log position, in bytes, up to which segment files hold the log, synced or not. Always a block boundary.
     pub(crate) written: u64,
+    /// Log position, in bytes, up to which segments and side files are synced, so that the journal isn't needed for
+    /// them.
     pub(crate) synced: u64,
     /// First commit that replay needs for this partition. Its earlier entries are obsolete: they were carried since.
     pub(crate) replay_from: u64,
@@ -249,7 +258,7 @@ impl Partition {
         self.compacted_to = self.compacted_to.max(Offset(1));
     }
 
-    /// Returns the position of a segment in [`Self::segments`], if the log has it.
+    /// Returns a segment's index in [`Self::segments`], if the log has one with that base offset and generation.
     pub(crate) fn position_of(&self, id: SegmentId) -> Option<usize> {
         let at = self.segments.binary_search_by_key(&id.base, |segment| segment.base).ok();
         at.filter(|at| self.segments[*at].generation == id.generation)
@@ -287,7 +296,7 @@ impl Partition {
         StorageError::OffsetOutOfRange { partition: self.id, offset, log_start: self.log_start, end }
     }
 
-    /// Returns the stored bytes of all segments, with the padding of rolled ones.
+    /// Returns the bytes from the start of the first segment to the high watermark, including padding.
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.segments.front().map_or(0, |segment| self.visible().saturating_sub(segment.start))
     }
@@ -315,12 +324,12 @@ impl Partition {
         self.config.segment_bytes.min(config.segment_bytes_max)
     }
 
-    /// Returns whether the bytes that wait for a commit are enough for a direct write (`write/direct.rs`).
+    /// Returns whether the bytes that are not durable yet are enough for a direct write (`write/direct.rs`).
     pub(crate) fn may_have_direct_write(&self, config: &StoreConfig) -> bool {
         self.appended - self.durable >= config.direct_write_bytes_min as u64
     }
 
-    /// Returns the bytes that could be written into segments now.
+    /// Returns the bytes that write-back could take now: the durable whole blocks after `written`.
     pub(crate) fn writable_bytes(&self) -> u64 {
         // No commit has the zeros that end a segment, so `durable` stays before them until the next batch.
         let has_ended = self.appended == align_up(self.durable)
@@ -367,6 +376,7 @@ impl Partition {
         }
     }
 
+    /// Extends the end offset, the active segment and the tail's batch list by a batch whose bytes were just pushed.
     fn note_batch(&mut self, batch: BatchRef, now_ms: i64) {
         assert_eq!(batch.base_offset, self.end_offset);
         self.end_offset = batch.end_offset;
@@ -378,6 +388,7 @@ impl Partition {
         self.tail.batches.push_back(batch);
     }
 
+    /// Opens a new segment if there is none, or if the batch would take a non-empty one beyond `segment_bytes`.
     fn roll_if_needed(&mut self, batch_bytes: u64, segment_bytes: u64) {
         let roll = match self.segments.back() {
             None => true,
@@ -388,21 +399,23 @@ impl Partition {
         }
     }
 
-    /// Ends the active segment: pads its last block, so that all of it can be written back. The next batch begins a new
-    /// segment.
+    /// Ends the active segment, unless it is empty: pads its last block, so that all of it can be written back, and
+    /// opens an empty segment for the next batch.
     pub(crate) fn end_segment(&mut self) {
         if self.segments.back().is_some_and(|active| active.end > active.start) {
             self.roll();
         }
     }
 
-    /// Returns whether the partition is open, and all of its batches are durable.
+    /// Returns whether the partition is open, and `durable` has reached `appended`. The zeros that end a segment are in
+    /// no commit, so this can be false after a roll although all batches are durable.
     pub(crate) fn is_quiet(&self) -> bool {
         self.phase == Phase::Open && self.durable == self.appended
     }
 
-    /// Completes the last block with padding, so that all of the log can be written back. Returns false, and changes
-    /// nothing, if there is no room for one, or if a batch is not durable yet.
+    /// Completes the last block with padding, so that all of the log can be written back. The padding counts as durable
+    /// immediately. Returns false, and changes nothing, if no padding fits, if the partition is not
+    /// [quiet](Self::is_quiet), or if the last segment is missing or was rewritten.
     pub(crate) fn fill_block(&mut self) -> bool {
         let is_appendable = self.segments.back().is_some_and(|active| active.generation == 0);
         let Some(padding) = padding::after(self.appended).filter(|_| is_appendable && self.is_quiet()) else {
@@ -415,6 +428,8 @@ impl Partition {
         true
     }
 
+    /// Fills the last block with zeros, and opens an empty segment after it. The old segment's `end` excludes the
+    /// zeros.
     fn roll(&mut self) {
         let padding = (align_up(self.appended) - self.appended) as usize;
         self.push_bytes(&[0; BLOCK][..padding]);
@@ -466,7 +481,8 @@ impl Partition {
         end.min(segment_end).min(self.durable).max(self.synced)
     }
 
-    /// Moves `written` to `end`, a block boundary: a segment file holds everything before it.
+    /// Moves `written` to `end`, a block boundary, and forgets the checksums and direct writes before it. Does no I/O:
+    /// the caller has already put those bytes into a segment file.
     pub(crate) fn write_to(&mut self, end: u64) {
         assert!(end >= self.written);
         self.written = end;
@@ -485,7 +501,8 @@ impl Partition {
         self.assert_positions();
     }
 
-    /// Moves the durable end forward. Called in the order of commits.
+    /// Moves `durable` and `durable_end` forward, settles the producer state up to there, and wakes the tasks that wait
+    /// on `moved`. Called in the order of commits.
     pub(crate) fn advance_durable(&mut self, position: u64, end_offset: Offset) {
         assert!(position >= self.durable && position <= self.appended, "durable moves forward within the log");
         assert!(end_offset >= self.durable_end && end_offset <= self.end_offset, "offsets follow positions");
@@ -503,8 +520,11 @@ impl Partition {
         assert!(is_in_order, "synced {synced}, written {written}, durable {durable}, appended {appended}");
     }
 
-    /// Replaces the segments `old` by a rewritten one, or by nothing. All of them have ended, and are below `synced`.
-    /// Sets the position of `new`. Returns false, and changes nothing, if the log does not have all of `old` any more.
+    /// Replaces the consecutive segments `old` by a rewritten one, or by nothing. All of them must have ended, and be
+    /// below `synced`. Returns false, and changes nothing, if the log does not have all of `old` any more.
+    ///
+    /// Assigns new log positions to `new` and to every earlier segment, and drops their cached batches. Adds `old` to
+    /// `leaving`, because their files must stay until the next checkpoint.
     pub(crate) fn replace_segments(&mut self, old: &[SegmentId], new: Option<Segment>) -> bool {
         let ids = self.segments.iter().map(|segment| segment.id(self.id));
         let Some(first) = ids.clone().position(|id| Some(&id) == old.first()) else { return false };

@@ -92,7 +92,8 @@ pub(crate) fn append(
     Ok(AppendResult { base_offset, last_offset, max_timestamp: header.max_timestamp, log_start, ack })
 }
 
-/// Checks that the partition is open and the batch is within its size limit. Transaction markers have no limit.
+/// Checks that the store accepts appends, the batch is within the partition's size limit, and the partition is open.
+/// Transaction markers have no size limit.
 pub(crate) fn check_batch(core: &Core, partition: &Partition, header: &BatchHeader) -> Result<(), StorageError> {
     core.check_appends()?;
 
@@ -132,8 +133,10 @@ pub(crate) fn append_to_tail(
     entry
 }
 
-/// Checks a batch against its producer's epoch and sequence, and returns the first copy if it is a duplicate. A new
-/// batch is remembered under the journal's next index, so the caller must append it before anything else.
+/// Checks a batch against its producer's epoch and sequence. Returns the first copy if it is a duplicate, and `None` if
+/// it must be appended, as a batch without a producer always is. May evict other producers to make room.
+///
+/// A new batch is remembered under the journal's next index, so the caller must append it before anything else.
 pub(crate) fn admit_producer(
     core: &Core,
     partition: &mut Partition,

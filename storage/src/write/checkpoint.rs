@@ -11,7 +11,7 @@ use ouzel_runtime::{AlignedBuf, OpenMode, SharedSlice};
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint, SLICE_PARTITION_COUNT, SegmentCheckpoint};
-use crate::state::partition::{Partition, align_up};
+use crate::state::partition::{Partition, Segment, align_up};
 
 /// Bytes that are copied in one turn.
 const SLICE_BYTES: usize = 1024 * 1024;
@@ -41,7 +41,8 @@ fn slot_path(core: &Core, generation: u64) -> PathBuf {
     core.journal.directory.join(format!("checkpoint.{}", generation % 2))
 }
 
-/// Captures, writes and syncs a checkpoint. The caller holds the checkpoint permit.
+/// Captures, writes and syncs a checkpoint whose replay starts after journal file `released_file`, and then advances
+/// each partition's `compacted_to_durable`. Doesn't release any file. The caller holds the checkpoint permit.
 async fn checkpoint_after(core: &Rc<Core>, released_file: u64) -> Result<(), StorageError> {
     let generation = core.journal.next_checkpoint_generation();
     // This block must not yield: a checkpoint is the state of one moment.
@@ -135,13 +136,19 @@ async fn encode(core: &Core, mut checkpoint: Checkpoint) -> SharedSlice {
     SharedSlice::from(copy)
 }
 
+/// Panics if the partition still needs a journal file up to `released_file`.
 fn assert_unpinned(partition: &Partition, released_file: u64) {
     if !Mutation::RecycleBeforeCheckpoint.is_active() {
         assert!(!partition.is_pinned_by(released_file), "a file is given back only when nothing needs it");
     }
 }
 
-/// Returns the state of a partition as far as its synced segments have it.
+/// Returns what a checkpoint stores about a partition. The fields describe three different points in its log:
+///
+/// - `end_offset`, and each segment's `bytes` and `record_end_offset`, cover only what is synced in segment files.
+/// - `producers` is the state at `durable_end`, which may be further on.
+/// - Everything else is current, including the log start, the list of segments and their timestamps. So a segment may
+///   have no synced bytes, and its `max_timestamp` may come from a batch that is not durable yet.
 pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> PartitionCheckpoint {
     PartitionCheckpoint {
         partition: partition.id,
@@ -158,7 +165,7 @@ pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> Partit
             .map(|segment| SegmentCheckpoint {
                 base_offset: segment.base,
                 generation: segment.generation,
-                bytes: partition.synced.clamp(segment.start, align_up(segment.end)) - segment.start,
+                bytes: synced_bytes(partition, segment),
                 max_timestamp: segment.max_timestamp,
                 times: segment.times,
                 record_end_offset: if partition.synced >= segment.end {
@@ -172,8 +179,16 @@ pub(crate) fn partition_checkpoint(core: &Core, partition: &Partition) -> Partit
     }
 }
 
-/// Returns the producer snapshot at the durable end. Every batch below it stays, and every batch from it on is replayed
-/// from the journal. The checkpoint's `end_offset` may be lower: the journal has all batches between the two.
+/// Returns how many of a segment's bytes are synced, including the zeros that fill its last block.
+fn synced_bytes(partition: &Partition, segment: &Segment) -> u64 {
+    // `synced` is a position in the whole log, so it may lie before or after this segment.
+    let synced_end = partition.synced.clamp(segment.start, align_up(segment.end));
+    synced_end - segment.start
+}
+
+/// Returns the encoded producer snapshot at the durable end, or no bytes if there is no state and the partition is not
+/// a copy of another. Every batch below the durable end stays, and every batch from it on is replayed from the journal.
+/// The checkpoint's `end_offset` may be lower: the journal has all batches between the two.
 fn producers_of(core: &Core, partition: &Partition) -> Vec<u8> {
     // A replica may have imported batches without their producers.
     let is_copy = partition.is_replica || partition.producers.awaited(partition.durable_end).is_some();

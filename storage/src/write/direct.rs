@@ -32,12 +32,15 @@ const DIRECT_WRITES_IN_FLIGHT: usize = 16;
 /// A direct write that precedes the next commit.
 #[derive(Clone)]
 pub(crate) enum PlannedWrite {
+    /// Batches that are already in an unreplicated partition's tail.
     Partition(DirectWrite),
+    /// Batches in queued Raft entries.
     ReplicaSet(AdjacentBatches),
 }
 
-/// Returns the direct writes at the front of the queue, if they are worth a second sync. [`write_directly`] must follow
-/// before the next commit.
+/// Searches the next part of the queue for direct writes, and returns them if they are worth a second sync. Batches
+/// that it passes over go through the journal. Also registers the writes of replica sets and raises the disk reserve
+/// for them, so [`write_directly`] must follow before the next commit.
 pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
     let DirectWriteCandidates { direct_writes, set_batches } = core.journal.find_direct_writes(&core.config);
     let mut set_writes = AdjacentBatches::find(core, set_batches);
@@ -118,7 +121,8 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
     Ok(())
 }
 
-/// Writes the blocks that an unreplicated partition's batches complete, straight from its tail.
+/// Writes and syncs the blocks that an unreplicated partition's batches complete, straight from its tail. Fails if the
+/// partition is closed.
 async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), StorageError> {
     let from = align_down(direct.start);
     let to = align_down(direct.end);
@@ -140,7 +144,8 @@ async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), St
     Ok(())
 }
 
-/// Writes the inner blocks of batches that are not applied yet, and returns a reference for each batch.
+/// Writes and syncs the inner blocks of batches in queued Raft entries, which may or may not be applied yet. Returns a
+/// reference for each batch.
 async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<ReplicatedDirectWriteRef>, StorageError> {
     let location = batches.location();
     let (blocks, references) = batches.split(core).await;

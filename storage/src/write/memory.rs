@@ -65,8 +65,8 @@ async fn pause(core: &Core) {
     if core.excess.is_in_line() { core.shard.sleep(RETRY).await } else { core.cache.work.notified().await }
 }
 
-/// Completes the blocks of the largest remainders, which waste the least, if remainders take too much memory. Returns
-/// their partitions.
+/// Pads the largest remainders (partial last blocks) to whole blocks, if remainders take too much memory. The largest
+/// waste the least. Returns the partitions that it chose, even those that could not be padded.
 fn complete_blocks(core: &Core) -> Vec<PartitionId> {
     if !core.has_remainder_excess() {
         return Vec::new();
@@ -90,7 +90,8 @@ fn complete_blocks(core: &Core) -> Vec<PartitionId> {
     ids
 }
 
-/// Writes the tails of partitions into their segments, and frees their memory.
+/// Writes these partitions back, syncs the dirty segments of all partitions, and then frees or shrinks the oldest tail
+/// chunk of each of these.
 async fn release(core: &Rc<Core>, ids: Vec<PartitionId>) -> Result<(), StorageError> {
     write_back_partitions(core, ids.clone(), WRITE_BACKS_IN_FLIGHT, Timing::InTurn).await?;
     sync_segments(core).await?;

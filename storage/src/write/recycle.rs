@@ -34,7 +34,8 @@ const REMAINDER_BYTES_MAX: usize = BLOCK + 8;
 /// Size of a group of carries that are queued at once. Batches of producers can be queued between two groups.
 const CARRY_GROUP_BYTES: usize = 512 * 1024;
 
-/// Releases old journal files whenever space runs low or an erasure needs them. Runs until the store stops.
+/// Releases old journal files whenever space runs low or an erasure needs them. Also writes a checkpoint after each
+/// journal's worth of direct writes. Runs until the store stops.
 pub(crate) async fn recycler(core: Rc<Core>) {
     // How many permits had been granted when the previous recycling began, or `None` after an idle period.
     let mut grants_at_last_run = None;
@@ -68,8 +69,9 @@ pub(crate) async fn recycler(core: Rc<Core>) {
     }
 }
 
-/// Writes a checkpoint that covers the direct writes so far. Their references hardly fill the journal, so if we waited
-/// for recycling, replay might have to rebuild the side files of very many segments.
+/// Syncs the segments of every partition that has had a direct write, and writes a checkpoint without releasing a file.
+/// References to direct writes hardly fill the journal, so if we waited for recycling, replay might have to rebuild the
+/// side files of very many segments.
 async fn checkpoint_direct_writes(core: &Rc<Core>) -> Result<(), StorageError> {
     sync_where(core, |partition| partition.direct_write_at.is_some()).await?;
     write_checkpoint(core, core.journal.last_released_file()).await
@@ -94,12 +96,13 @@ fn pinned_by(core: &Core, number: u64) -> Vec<SharedPartition> {
     pinned
 }
 
-/// Returns the bytes of a partition that only the journal has on disk.
+/// Returns the appended bytes that are not synced in segments, including those that still wait for a commit.
 fn pending_bytes(partition: &Partition) -> usize {
     (partition.appended - partition.synced) as usize
 }
 
-/// Releases every used file up to `number`. Needs no capacity in the journal (rule J8); see `space/capacity.rs`.
+/// Releases every used file up to `number`: writes back, syncs or carries forward whatever the partitions still need
+/// from them, and then writes a checkpoint. Never waits for journal capacity (rule J8); see `space/capacity.rs`.
 pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     // All passes share one budget for carries, so that recycling frees more space than it uses.
     let mut carry_bytes_left = core.config.carry_budget(core.journal.bytes_up_to(number));
@@ -200,9 +203,12 @@ impl RecyclePlan {
     }
 }
 
-/// Journals the remaining bytes of files up to `number` again, in the current file, and waits until they are durable.
-/// Begins with the smallest. If there is no capacity for a remainder, its block is completed. Returns the partitions
-/// without capacity, which the next turn writes back.
+/// Copies the unsynced bytes of each open partition that still needs a file up to `number` into the journal again,
+/// smallest first, and waits until they are durable. Deducts their cost from `carry_bytes_left`. Skips a partition that
+/// has unsynced bytes before its active segment.
+///
+/// Returns the partitions that didn't fit into that budget or the journal, which the next pass writes back. If one of
+/// them has only a partial block left, tries to pad it, because write-back only takes whole blocks.
 async fn carry_forward(
     core: &Rc<Core>,
     pinned: &[SharedPartition],

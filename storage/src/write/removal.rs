@@ -60,7 +60,8 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
     Ok(())
 }
 
-/// Removes the files of segments that are neither in the log nor in the last checkpoint.
+/// Removes the files of segments that are neither in the log nor in the last checkpoint, and then takes them off the
+/// partition's `leaving` list.
 pub(crate) async fn remove_leaving(
     core: &Rc<Core>,
     handle: &SharedPartition,
@@ -73,9 +74,11 @@ pub(crate) async fn remove_leaving(
     Ok(())
 }
 
-/// Deletes the files of a segment that no checkpoint refers to any more. The deletion only becomes durable with the
-/// next segment sync, so a power cut may bring the files back, in which case the next start deletes them again
-/// (`cleanup/strays.rs`).
+/// Deletes the files of a segment that no checkpoint refers to any more, though its data file may be kept as a spare.
+/// First settles any replicated direct writes into it, which may write a checkpoint.
+///
+/// The deletion only becomes durable with the next segment sync, so a power cut may bring the files back, in which case
+/// the next start deletes them again (`cleanup/strays.rs`).
 pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
     settle(core, |direct| direct.location.segment(id.arrival) == id).await?;
     let deleted = match take_segment(core, id).await {
@@ -130,7 +133,7 @@ pub(crate) async fn remove_spares(core: &Core) {
     }
 }
 
-/// Removes the files of a dropped partition.
+/// Removes the directory of a dropped partition, and every spare on this shard that is no longer needed.
 pub(crate) async fn remove_partition_files(
     core: &Rc<Core>,
     handle: &SharedPartition,

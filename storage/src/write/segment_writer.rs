@@ -56,7 +56,7 @@ impl SegmentWriter {
         }
     }
 
-    /// Adds a batch.
+    /// Buffers a batch, and writes the buffer to the file whenever it fills up. `bytes` includes the header.
     pub(crate) async fn push(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> Result<(), StorageError> {
         self.batches.push(BatchRef::of(header, self.bytes()));
         self.end_offset = header.end_offset();
@@ -72,6 +72,7 @@ impl SegmentWriter {
         Ok(())
     }
 
+    /// Returns the segment's size so far, including buffered bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.written + self.chunk.len() as u64
     }

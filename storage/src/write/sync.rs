@@ -41,7 +41,8 @@ pub(crate) async fn sync_partition(core: &Rc<Core>, id: PartitionId) -> Result<(
     sync_where(core, |partition| partition.id == id).await
 }
 
-/// Syncs the segments of the partitions that match `wanted`, and advances their `synced` positions.
+/// Syncs the segments of the partitions that match `wanted`, after any sync in progress, and advances their `synced`
+/// positions to what was written when this sync began. Writes nothing back. Then evicts memory if necessary.
 pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> bool) -> Result<(), StorageError> {
     let _one_at_a_time = core.segments.sync_turn().await;
     // If the previous sync failed, it may have left segments marked as clean that aren't, so we must not go on.
@@ -80,7 +81,7 @@ async fn sync_all_of(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize)
     }
 }
 
-/// Syncs segments one by one, and then their directories.
+/// Syncs each segment individually, at most `limit` concurrently, and then all directories that need it.
 async fn sync_apart(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize) -> Result<(), StorageError> {
     for_each_limited(core, dirty, limit, |core, segment: Rc<OpenSegment>| async move {
         let synced = core.with_space(async || segment.sync().await).await?;
@@ -108,7 +109,8 @@ async fn sync_together(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>) -> Result<(
     result
 }
 
-/// Writes the segments' side files, and then makes everything durable with one `syncfs`.
+/// Writes the segments' side files, and then makes everything durable with one `syncfs`, unless no segment needs it. If
+/// that is slow, makes later syncs go segment by segment for [`SYNCS_APART_FOR`].
 async fn sync_file_system(
     core: &Rc<Core>,
     file_system: &FileSystem,

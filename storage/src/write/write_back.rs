@@ -44,7 +44,7 @@ pub(crate) enum Timing {
     AtOnce,
 }
 
-/// Returns how many write-back tasks may work now.
+/// Returns how many write-back tasks may work now, which grows as the journal or the dirty budget fills up.
 fn tasks_allowed(core: &Core) -> usize {
     let pressure = core.journal.occupancy(&core.config).max(core.dirty_share());
     match pressure {
@@ -85,8 +85,8 @@ pub(crate) async fn write_back_partition(core: &Rc<Core>, id: PartitionId) -> Re
     write_back(core, id, Timing::InTurn).await
 }
 
-/// Writes all durable bytes into segments and syncs them. Runs as a task of its own, because a write-back must not be
-/// cancelled.
+/// Writes a partition's durable whole blocks into its segments and syncs them. A partial last block stays in memory and
+/// in the journal. Runs as a task of its own, because a write-back must not be cancelled.
 pub(crate) async fn write_back_and_sync(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
     let work = async move |core| {
         write_back_partition(&core, id).await?;
@@ -115,7 +115,9 @@ pub(crate) async fn write_back_partitions(
     for_each_limited(core, ids, limit, with(timing)).await
 }
 
-/// Writes one partition back, after any write-back of it that is in progress. Returns the bytes written.
+/// Writes one partition back, after any write-back of it that is in progress, but doesn't sync it. With
+/// [`Timing::Spread`], may pause afterwards. Returns the bytes by which `written` advanced, or 0 if the partition is
+/// gone.
 async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<u64, StorageError> {
     let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
     while partition.borrow().is_writing_back {
@@ -153,7 +155,8 @@ fn is_pressed(core: &Core) -> bool {
     tasks_allowed(core) > 1 || core.permits.has_waiting()
 }
 
-/// Writes a partition's durable blocks piece by piece until none are left. Returns the bytes written.
+/// Writes a partition's durable blocks piece by piece, until none are left or the partition closes. Returns the bytes
+/// by which `written` advanced, which include blocks that a direct write had already stored.
 async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timing) -> Result<u64, StorageError> {
     let mut total = 0;
     loop {

@@ -13,9 +13,11 @@ pub(crate) struct Carry {
 }
 
 impl Partition {
-    /// Returns the bytes that a carry journals again: all bytes of the active segment that are not synced. Appended
-    /// bytes that are not durable yet belong to it. Their entries precede the carry in the journal, and replay uses the
-    /// carry in place of all earlier entries.
+    /// Returns the bytes that a carry journals again: all bytes of the active segment that are not synced. Returns
+    /// `None` if there are none, or if an earlier segment is not fully synced.
+    ///
+    /// Appended bytes that are not durable yet belong to it. Their entries precede the carry in the journal, and replay
+    /// uses the carry in place of all earlier entries.
     pub(crate) fn carry(&self) -> Option<Carry> {
         let active = self.segments.back()?;
         if self.synced < active.start || self.appended <= self.synced {
