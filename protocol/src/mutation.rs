@@ -291,16 +291,18 @@ pub fn select_for_process(mutation: Mutation) {
 }
 
 impl Mutation {
-    /// Returns whether the caller must commit this fault.
+    /// Returns whether a test has injected this bug, on this thread or in the whole process. That never happens in
+    /// normal operation or in a release build, so the correct behavior is the one for `false`.
     #[inline]
     pub fn is_active(self) -> bool {
         IS_AVAILABLE && (OF_THREAD.get() == Some(self) || OF_PROCESS.get() == Some(&self))
     }
 
-    /// Runs a test, and runs it again with this fault if the build has it.
+    /// Checks that `test` catches this bug: runs it normally, and in a debug build runs it again with the bug injected
+    /// on this thread.
     ///
     /// # Panics
-    /// The test fails without the fault, or passes with it.
+    /// The test fails without the bug, or passes with it.
     pub fn assert_caught_by(self, test: impl Fn() + RefUnwindSafe) {
         test();
         if IS_AVAILABLE {
