@@ -86,14 +86,17 @@ pub struct ReplicaConfig {
 /// A replica's role in its set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// A follower or a candidate.
+    /// A follower, a learner or a candidate. It may not know of any leader.
     Following,
-    /// A leader that isn't serving requests, because it still has to apply its predecessors' entries (rule G3), or
-    /// because it is handing over to another replica.
+    /// A leader that isn't serving requests, at either end of its leadership. It may still have to apply its
+    /// predecessors' entries (rule G3), or be looking for a successor because its records differ (rule G32). It may
+    /// also have served already, and now be handing over, or be applying its last entries after a failed handover.
     Elected,
     /// A leader that is serving requests.
     Leading,
-    /// A replica that cannot store or apply its leader's entries. It neither votes nor responds until it restarts.
+    /// A replica that [`Replica::damage`] has taken out of service, so it neither votes nor responds until it restarts.
+    /// Either it cannot store or apply its leader's entries, or it is healthy and was shut down because its set was
+    /// retired. [`Replica::retire`], which prepares for a node's shutdown, does not lead to this role.
     Damaged,
 }
 
@@ -104,17 +107,22 @@ pub struct NotLeader;
 /// The state machine of one replica. The module's documentation explains how to drive it.
 pub struct Replica {
     config: ReplicaConfig,
+    /// The Raft state machine of raft-rs. It owns our [`Log`], which `store()` and `mut_store()` return.
     raw_node: RawNode<Log>,
-    /// The time of the latest event.
+    /// The time of the latest event that came with a time, on this node's clock.
     now_ms: u64,
     writes: Writes,
     elections: Elections,
     full_disks: FullDisks,
+    /// What the latest recovery has learned. It outlasts that recovery, so see [`Self::is_recovering`] for whether one
+    /// is in progress.
     recovery: Recovery,
     promises: Promises,
-    /// Set while a crash may have taken entries from this replica that were acknowledged early.
+    /// Set while a crash may have taken entries from this replica that were acknowledged early. It can stay set after
+    /// the wait for the other voters has timed out.
     crash: Option<Crash>,
-    /// Set while this replica is the leader.
+    /// Set while this replica is the leader, whether or not it is serving. It follows raft-rs's role with each
+    /// [`Self::advance`].
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
@@ -123,7 +131,8 @@ pub struct Replica {
     /// The index up to which entries are both committed and flushed here. raft-rs must not be told that any later entry
     /// is applied.
     durable_commit: u64,
-    /// The index up to which every replica has the log, so that the window can drop those entries.
+    /// The index up to which every replica has the log, so that the window can drop those entries. A leader computes it
+    /// and resets it to 0 when it can no longer be sure, and a follower copies it from the leader's messages.
     min_matched: u64,
     /// The newest clock reading that a leader has sent us.
     leader_clock: LeaderClock,
@@ -131,11 +140,13 @@ pub struct Replica {
     transfer_deadline_ms: u64,
     /// The leader's snapshot message, which is held back from raft-rs until the caller has copied its content.
     snapshot_offer: Option<RaftMessage>,
-    /// Set from the arrival of an append that wants a receipt until we respond to it.
+    /// Set when the leader asks for a receipt, and cleared by the next `Ready`, whether or not we could send one.
     is_receipt_due: bool,
     /// Ticks for which the next committed entry has been waiting to be applied.
     stalled_ticks: u64,
+    /// Set for good by [`Self::damage`]. It means out of service, which isn't always a failure (see [`Role::Damaged`]).
     is_damaged: bool,
+    /// Set if the reason for `is_damaged` is that a leader's log contradicted our committed entries.
     has_diverged: bool,
 }
 
@@ -256,7 +267,7 @@ impl Replica {
 
     /// Returns whether a leader may accept more operations, given that it has already collected `open_bytes` for its
     /// next entry. It may not if too many bytes are unapplied (rule G12), or if it is holding producers back so that a
-    /// follower can catch up (rule G24).
+    /// follower can catch up (rule G24). This checks neither the role nor the disk.
     pub fn has_capacity(&self, open_bytes: usize) -> bool {
         let log = self.raw_node.store();
         if log.pending_bytes + open_bytes >= self.config.pending_bytes_max && !Mutation::NoPendingLimit.is_active() {
@@ -291,7 +302,7 @@ impl Replica {
             || (self.leadership.is_some() && self.full_disks.block_majority(&self.members().voters, self.in_sync()))
     }
 
-    /// Returns the memory used by the unapplied entries, and that used by the window.
+    /// Returns the memory used by the unapplied entries, and that used by the window, in this order.
     pub fn memory_bytes(&self) -> (usize, usize) {
         (self.raw_node.store().pending_bytes, self.raw_node.store().window_bytes)
     }
@@ -303,12 +314,13 @@ impl Replica {
     }
 
     /// Returns whether a majority has heard from this leader so recently that it won't vote for anyone else yet. A
-    /// leader only serves reads while that is true.
+    /// leader only serves reads while that is true. Always false on a follower, and during a leadership transfer.
     pub fn has_lease(&self, now_ms: u64) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.has_lease(&self.raw_node, now_ms))
     }
 
-    /// Returns the voters that are keeping up with this leader, including itself. Returns nothing on a follower.
+    /// Returns the voters that are keeping up with this leader, including itself. Learners are never included. Returns
+    /// nothing on a follower.
     pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
         self.members().voters.iter().copied().filter(move |id| match &self.leadership {
             Some(leadership) => *id == self.config.id || leadership.is_in_sync(*id, self.now_ms),
@@ -316,12 +328,13 @@ impl Replica {
         })
     }
 
-    /// Returns how many replicas this leader knows to have an entry on disk.
+    /// Returns how many replicas this leader knows to have the entry at `index` on disk, counting itself and learners.
+    /// Only meaningful on a leader.
     pub fn copies(&self, index: u64) -> usize {
         self.raw_node.raft.prs().iter().filter(|(_, progress)| progress.matched >= index).count()
     }
 
-    /// Returns how many committed entries the slowest replica is missing.
+    /// Returns how many committed entries the slowest replica, voter or learner, is not known to have.
     pub fn lag_entries(&self) -> u64 {
         self.committed().saturating_sub(self.min_matched)
     }
@@ -344,13 +357,17 @@ impl Replica {
         self.raw_node.skip_bcast_commit(!are_read && self.config.set != SetId::METADATA);
     }
 
-    /// Prepares for a shutdown: hands the leadership over if possible, and never campaigns again.
+    /// Prepares for the node's shutdown: from now on, this replica tries to hand the leadership over, never campaigns,
+    /// and makes no new promises for early acknowledgements. It still votes and replicates, and a leader without a
+    /// successor keeps serving. This is unrelated to retiring a whole set, which ends in [`Self::damage`].
     pub fn retire(&mut self) {
         self.elections.is_retired = true;
         self.run_leader_duties();
     }
 
-    /// Takes this replica out of its set until it restarts.
+    /// Takes this replica out of service until it restarts, after a failure or because its set was retired. It drops
+    /// its leadership and any snapshot offer without telling the other replicas, and its role becomes
+    /// [`Role::Damaged`].
     pub fn damage(&mut self) {
         self.is_damaged = true;
         self.leadership = None;
@@ -364,8 +381,11 @@ impl Replica {
         self.has_diverged
     }
 
-    /// Advances the timers by [`TICK_MS`]. `is_fit` says whether the node is able to take records. If it isn't, the
-    /// replica leaves the leadership to others where it can.
+    /// Advances the timers by [`TICK_MS`], and starts whatever is due: heartbeats, an election, a leadership transfer,
+    /// a membership change, or the requests that follow a loss or a crash. A damaged replica starts nothing.
+    ///
+    /// `is_fit` says whether the node is able to take records. If it isn't, or if applying has stalled, the replica
+    /// leaves the leadership to others where it can.
     pub fn tick(&mut self, now_ms: u64, is_fit: bool) {
         self.now_ms = now_ms;
         self.stalled_ticks = if self.applied() < self.committed() { self.stalled_ticks + 1 } else { 0 };
@@ -395,8 +415,9 @@ impl Replica {
         self.is_electable() && !self.is_waiting_after_crash()
     }
 
-    /// Returns whether this replica may stand in an election at all. Besides the obvious cases, it must not while it is
-    /// flushing a snapshot, or flushing anything as the sole voter, because raft-rs would panic (rule G6).
+    /// Returns whether this replica may stand in an election at all, which takes a voter that is neither shutting down
+    /// nor recovering. It also must not be flushing a snapshot, or flushing anything as the sole voter, because raft-rs
+    /// would panic (rule G6).
     fn is_electable(&self) -> bool {
         let is_alone = self.members().voters.len() == 1;
         let is_flushing = self.writes.is_installing() || (is_alone && !self.writes.is_flushed());
@@ -416,7 +437,8 @@ impl Replica {
     }
 
     /// Notes that a node's process has exited, which we know because its link broke and its port then refused a
-    /// connection. If it was the leader, an election can start without waiting for the timeout.
+    /// connection. If it was the leader, an election can start without waiting for the timeout. If we are the leader,
+    /// that node's replica immediately stops counting as in sync, and towards the lease.
     pub fn node_ended(&mut self, node: NodeId) {
         if self.is_damaged {
             return;
@@ -455,14 +477,16 @@ impl Replica {
         Ok(self.last())
     }
 
-    /// Starts a leadership transfer or a membership change, if this replica is the leader and one is needed.
+    /// Starts a leadership transfer or a membership change, if this replica is the leader and one is needed. Also gives
+    /// up on a transfer that is overdue.
     fn run_leader_duties(&mut self) {
         self.consider_leadership_transfer();
         self.propose_membership_change();
     }
 
-    /// Looks for a successor. A leader that must step down takes any voter, and one in maintenance takes any voter that
-    /// isn't. Otherwise it only hands over to the preferred leader.
+    /// Gives up on an overdue leadership transfer, and starts one if there is a suitable successor. A leader that must
+    /// step down takes any planned voter, and one in maintenance takes any that isn't. Otherwise it only hands over to
+    /// the preferred leader. Does nothing on a follower.
     fn consider_leadership_transfer(&mut self) {
         let Some(leadership) = &mut self.leadership else { return };
         let is_demoted = self.config.set == SetId::METADATA && self.plan.learners.contains(&self.config.id);
@@ -480,7 +504,8 @@ impl Replica {
         leadership.consider_leadership_transfer(&mut self.raw_node, successors, must_leave, self.now_ms);
     }
 
-    /// Proposes the next step from the current members towards the plan, unless a change is already in progress.
+    /// Proposes the next step from the current members towards the plan, unless a change is already in progress. Does
+    /// nothing unless this replica is a serving leader.
     fn propose_membership_change(&mut self) {
         let Some(leadership) = &self.leadership else { return };
         if self.raw_node.raft.has_pending_conf() {
@@ -503,8 +528,9 @@ impl Replica {
         self.snapshot_offer.as_ref()
     }
 
-    /// Installs the offered snapshot if its content was copied. Otherwise drops it, and the leader will offer another
-    /// one. The caller must not be in the middle of applying an entry.
+    /// Ends the snapshot offer, if there is one. If its content was copied, raft-rs gets the snapshot, and the next
+    /// [`Self::advance`] installs it unless it is outdated by now. Otherwise it is dropped, and the leader will offer
+    /// another one. The caller must not be in the middle of applying an entry.
     pub fn end_snapshot_offer(&mut self, is_copied: bool) {
         let Some(offer) = self.snapshot_offer.take() else { return };
         if is_copied {
@@ -520,17 +546,21 @@ impl Replica {
     }
 
     /// Takes the next write. If it comes with a mark, the replica is waiting for it, so the caller must flush it soon
-    /// and then call [`Self::flushed`].
+    /// and then call [`Self::flushed`]. Taking an entry's write counts as starting it, so the entry can be applied as
+    /// soon as it is committed.
     pub fn take_write(&mut self) -> Option<(Write, Option<WriteMark>)> {
         self.writes.take(self.raw_node.store())
     }
 
-    /// Notes that all writes up to `mark` are durable.
+    /// Notes that all writes up to `mark` are durable. The next [`Self::advance`] releases the messages that were
+    /// waiting for them.
     pub fn flushed(&mut self, mark: WriteMark) {
         self.writes.flushed(mark);
     }
 
-    /// Returns the index and the body of the next entry to apply. The caller then calls [`Self::note_applied`].
+    /// Returns the index and the body of the next entry to apply, once it is committed and its write has started.
+    /// Returns `None` if the replica is damaged, or if that entry is one that [`Self::advance`] applies itself. The
+    /// same entry is returned until the caller calls [`Self::note_applied`].
     pub fn next_committed(&self) -> Option<(u64, Payload)> {
         let entry = self.next_entry_to_apply()?;
         if entry.data.is_empty() {
@@ -540,7 +570,8 @@ impl Replica {
         Some((entry.index, conversion::from_entry(entry).body))
     }
 
-    /// Returns the first unapplied entry, provided that it is committed and its write has started (rule G4).
+    /// Returns the first unapplied entry, provided that it is committed and its write has started (rule G4). Returns
+    /// `None` on a damaged replica.
     fn next_entry_to_apply(&self) -> Option<&eraftpb::Entry> {
         let index = self.applied() + 1;
         if self.is_damaged || index > self.committed() {
@@ -552,7 +583,8 @@ impl Replica {
         self.raw_node.store().entry(index)
     }
 
-    /// Notes that the next entry is applied.
+    /// Notes that the entry at `index`, which must be the next committed one, is applied. Unless the replica is
+    /// damaged, this also queues a write of the new applied index, which needs no flush.
     pub fn note_applied(&mut self, index: u64) {
         assert!(index == self.applied() + 1 && index <= self.committed(), "entries are applied in order");
         self.stalled_ticks = 0;

@@ -44,6 +44,7 @@ pub(super) struct CatchUp {
     matched: u64,
     /// The current round, or the last one if it has ended.
     round: Option<Round>,
+    /// The throttle, even if it is suspended. See [`Self::throttle_kind`] for the one in effect.
     throttle: Option<Throttle>,
     /// Set while the follower isn't responding, which suspends the throttle.
     is_silent: bool,
@@ -56,8 +57,10 @@ pub(super) struct CatchUp {
 struct Round {
     /// The index of its snapshot.
     index: u64,
+    /// The sample from when the snapshot was sent.
     start: Sample,
-    /// The bytes that this round has to copy. Unknown for a first round.
+    /// The bytes that this round has to copy, which are those appended during the previous one. `None` for a first
+    /// round, meaning any round that doesn't continue a previous one.
     bytes: Option<u64>,
     /// Bytes of records that the leader has sent for it so far.
     sent_bytes: u64,
@@ -77,24 +80,29 @@ impl Round {
     }
 }
 
+/// A limit on the producers, for the sake of one follower.
 #[derive(Clone, Copy)]
 struct Throttle {
     kind: ThrottleKind,
     /// The rate that producers are guaranteed, in bytes per second.
     rate_min: u64,
+    /// The sample from the last tick, or from the throttle's start if there was no tick since.
     last_tick: Sample,
 }
 
 #[derive(Clone, Copy)]
 enum ThrottleKind {
-    /// `rate` is in bytes per second. Producers wait while the appended bytes exceed `allowed_bytes`.
+    /// Limits producers to `rate` bytes per second, by making them wait while the total of appended bytes exceeds
+    /// `allowed_bytes`. It is given up if the round is still running after `until_ms`.
     Pace { rate: u64, allowed_bytes: u64, until_ms: u64 },
-    /// `debt_ms` is how far the producers have fallen behind their guaranteed rate, and `needed_ms` is the last time
-    /// that the follower depended on the pin.
+    /// Keeps the entries that the follower needs in the window, and makes producers wait while that overfills it.
+    /// `debt_ms` is how far they have fallen behind their guaranteed rate, and `needed_ms` is the last time that the
+    /// follower depended on the pin.
     Pin { debt_ms: u64, needed_ms: u64 },
 }
 
 impl CatchUp {
+    /// Returns whether a throttle is in effect, even if no producer has to wait right now.
     pub(super) fn is_throttling(&self) -> bool {
         self.throttle_kind().is_some()
     }
@@ -105,7 +113,8 @@ impl CatchUp {
         Some(self.round?.index.max(self.matched))
     }
 
-    /// Returns whether the pace lets producers go on once the leader has appended this many bytes in total.
+    /// Returns whether the pace lets producers go on once the leader has appended this many bytes in total. Always true
+    /// without a pace, since a pin only blocks them through the window.
     pub(super) fn allows(&self, appended_bytes: u64) -> bool {
         match self.throttle_kind() {
             Some(ThrottleKind::Pace { allowed_bytes, .. }) => appended_bytes <= allowed_bytes,
@@ -113,7 +122,7 @@ impl CatchUp {
         }
     }
 
-    /// Returns the throttle that is in effect.
+    /// Returns the throttle that is in effect, which is none while the follower is silent.
     fn throttle_kind(&self) -> Option<ThrottleKind> {
         if self.is_silent {
             return None;
@@ -132,8 +141,9 @@ impl CatchUp {
         }
     }
 
-    /// Notes that the follower was sent records for its current round. A first round can take hours, so we don't wait
-    /// for its end, and throttle as soon as the follower is losing ground.
+    /// Notes that the follower was sent records for its current round, and does nothing if no round is running. A first
+    /// round can take hours, so we don't wait for its end: this may start a throttle once the follower has been losing
+    /// ground for [`STEADY_MS`].
     pub(super) fn note_sent(&mut self, bytes: u64, now: Sample) {
         let Some(round) = &mut self.round else { return };
         if round.installed_ms.is_some() {
@@ -151,11 +161,14 @@ impl CatchUp {
         }
     }
 
+    /// Returns whether a new throttle may start, which it may not during the pause after a pin that cost too much.
     fn may_throttle(&self, now: Sample) -> bool {
         now.ms >= self.paused_until_ms && !Mutation::CatchUpWithoutBrake.is_active()
     }
 
-    /// Starts a round with a snapshot at `index`, and throttles unless it is clearly smaller than the previous one.
+    /// Starts a round with a snapshot at `index`, and reconsiders the throttle. A first round, or one during a pause,
+    /// ends it. Otherwise it is chosen anew, which may also end it, unless this round is clearly smaller than the
+    /// previous one or that one gave no usable measurement.
     pub(super) fn start_round(&mut self, index: u64, now: Sample) {
         let previous = self.previous_round(now.ms);
         let bytes = previous.map(|previous| now.appended_bytes - previous.start.appended_bytes);
@@ -217,8 +230,11 @@ impl CatchUp {
         Some(Throttle { kind, rate_min, last_tick: now })
     }
 
-    /// Updates the throttle, and ends it once it is no longer needed or costs too much. `is_held` says that producers
-    /// are waiting because this follower's pin has filled the window.
+    /// Updates the throttle: refills a pace, turns it into a pin once the snapshot is installed, and ends either once
+    /// it is no longer needed or costs too much. A pin that costs too much also starts a pause.
+    ///
+    /// The throttle is suspended unless the follower `is_heard`, meaning that it has responded recently. `is_held` says
+    /// that producers are waiting because this follower's pin has filled the window.
     pub(super) fn tick(&mut self, now: Sample, is_heard: bool, is_held: bool) {
         let is_limited = !Mutation::BrakeWithoutLimit.is_active();
         self.is_silent = !is_heard && is_limited;

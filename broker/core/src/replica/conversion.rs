@@ -26,10 +26,12 @@ const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::PositionResponse, MessageType::MsgCheckQuorum),
 ];
 
+/// Returns the raft-rs type for a kind of message. Panics for a receipt, which has none.
 pub(super) fn to_type(kind: RaftKind) -> MessageType {
     KINDS.iter().find(|(ours, _)| *ours == kind).expect("every kind that raft-rs sees is listed").1
 }
 
+/// Converts a message for raft-rs, dropping a snapshot's content and the fields that raft-rs doesn't know about.
 pub(super) fn to_raft(message: RaftMessage) -> Message {
     let RaftMessage { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = message;
     let snapshot = message.snapshot.map(|snapshot| to_snapshot(snapshot.index, snapshot.term, &snapshot.members));
@@ -122,6 +124,7 @@ pub(super) fn from_entry(entry: &Entry) -> LogEntry {
     LogEntry { term: entry.term, is_membership, body }
 }
 
+/// Builds a raft-rs snapshot that has only metadata, and no content.
 pub(super) fn to_snapshot(index: u64, term: u64, members: &Members) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let metadata = snapshot.mut_metadata();

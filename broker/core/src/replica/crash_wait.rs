@@ -26,7 +26,8 @@ impl Replica {
         self.crash.as_ref().is_some_and(Crash::is_waiting) && !Mutation::NoWaitAfterCrash.is_active()
     }
 
-    /// Counts a tick of the wait, and periodically asks the other voters where their logs end.
+    /// Counts a tick of the wait, and periodically asks the other voters where their logs end. It goes on asking for as
+    /// long as this replica counts as crashed, even after the wait has timed out.
     pub(super) fn tick_crash_wait(&mut self) {
         let Some(crash) = &mut self.crash else { return };
         let is_request_due = crash.tick();
@@ -37,7 +38,8 @@ impl Replica {
         }
     }
 
-    /// Handles a request or a response, both of which say where the sender's log ends.
+    /// Handles a position request or response, both of which say where the sender's log ends. Every replica responds to
+    /// a request, but only a crashed one records the sender's position, which may restart its wait.
     pub(super) fn handle_position(&mut self, message: &RaftMessage) {
         if message.kind == RaftKind::PositionRequest {
             self.send_position(RaftKind::PositionResponse, message.from, 0);
@@ -54,6 +56,7 @@ impl Replica {
     }
 
     /// Stops counting this replica as crashed once no voter can have more early acknowledged entries, or once it leads.
+    /// If it leads without having caught up, this records a possible loss for the caller to log.
     pub(super) fn end_crash_if_caught_up(&mut self) {
         let Some(crash) = &self.crash else { return };
         if crash.has_caught_up(self.last_position(), self.other_current_voters().map(ReplicaId::node)) {

@@ -21,15 +21,16 @@ const BACKOFF_FACTOR_MAX: u64 = 8;
 
 /// A replica's election timers, and its willingness to lead.
 pub(super) struct Elections {
-    /// Set once the node is shutting down.
+    /// Set for good once the node is shutting down, after which this replica never campaigns.
     pub(super) is_retired: bool,
     /// Whether the node could take records and apply entries at the last tick.
     pub(super) is_fit: bool,
     /// Set while a comparison says that this replica's records differ from the others' (rule G32).
     pub(super) records_differ: bool,
-    /// The last leader that we heard from.
+    /// The last known leader, which may be this replica itself. It stays set after that leader is gone.
     leader: Option<ReplicaId>,
-    /// Our term at the first tick after we last heard from a leader. Each term since then is a failed election.
+    /// Our term when we learned of the leader's exit, or else at the first tick since its last message at which we
+    /// could campaign. Each term since then is a failed election.
     leaderless_term: Option<u64>,
     /// Ticks since we learned that the leadership is vacant. `None` if we have to rely on the normal timeouts.
     vacant_ticks: Option<usize>,
@@ -56,15 +57,20 @@ impl Elections {
         }
     }
 
+    /// Returns whether this replica is fit and its records aren't known to differ. If not, it hands the leadership
+    /// over, refuses transfers, and campaigns last. This ignores `is_retired`, which callers check separately.
     pub(super) fn wants_to_lead(&self) -> bool {
         self.is_fit && !self.records_differ
     }
 
+    /// Returns whether no leader's lease relies on this replica withholding its vote. That includes the leader itself,
+    /// whose votes raft-rs withholds.
     pub(super) fn may_vote(&self) -> bool {
         self.lease_ticks == 0
     }
 
-    /// Notes that `leader` is alive, and promises not to vote for `lease_ticks`.
+    /// Notes that `leader` is alive, which ends a vacancy and resets the election backoff, and promises not to vote for
+    /// `lease_ticks`. A leader passes its own id and 0.
     pub(super) fn note_leader(&mut self, leader: ReplicaId, lease_ticks: usize) {
         self.leader = Some(leader);
         self.lease_ticks = lease_ticks;
@@ -73,7 +79,8 @@ impl Elections {
         self.last_pre_vote = None;
     }
 
-    /// Advances the timers of a follower or a candidate, and campaigns if its turn has come.
+    /// Advances the timers of a follower or a candidate, and campaigns if its turn has come. Unless it `may_campaign`,
+    /// this only lets the leader's lease run out.
     pub(super) fn tick(&mut self, raw_node: &mut RawNode<Log>, plan: &Members, may_campaign: bool) {
         self.lease_ticks = self.lease_ticks.saturating_sub(1);
         if !may_campaign {
@@ -107,7 +114,8 @@ impl Elections {
         }
     }
 
-    /// Treats the leadership as vacant if the node whose process has exited was our current leader.
+    /// Treats the leadership as vacant if the node whose process has exited was our current leader. We are then free to
+    /// vote, so we handle the last pre-vote request again, or if there was none, campaign if we are first in line.
     pub(super) fn node_ended(
         &mut self,
         raw_node: &mut RawNode<Log>,
@@ -133,7 +141,8 @@ impl Elections {
         }
     }
 
-    /// Responds to a pre-vote request, unless a lease forbids it.
+    /// Responds to a pre-vote request unless a lease forbids it, and keeps it in `last_pre_vote` either way. After
+    /// responding, we may also campaign ourselves if the leadership is vacant and the candidate's log is behind ours.
     pub(super) fn handle_pre_vote(&mut self, raw_node: &mut RawNode<Log>, request: Message, may_campaign: bool) {
         let is_candidate_behind = !raw_node.raft.raft_log.is_up_to_date(request.index, request.log_term);
         self.last_pre_vote = Some(request.clone());
@@ -151,7 +160,8 @@ impl Elections {
     }
 
     /// Returns this replica's position in the line of succession, starting at 0. The line is the plan's voters without
-    /// the last leader, and a replica that would rather not lead goes after all of them.
+    /// the last leader. That leader and unplanned voters go after all of them, and a replica that would rather not lead
+    /// moves back by another whole line.
     fn rank(&self, raw_node: &RawNode<Log>, plan: &Members) -> usize {
         let mut successors = plan.voters.iter().filter(|id| Some(**id) != self.leader);
         let rank = successors.position(|id| id.0 == raw_node.raft.id).unwrap_or(plan.voters.len());

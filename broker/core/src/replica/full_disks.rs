@@ -13,6 +13,7 @@ use ouzel_protocol::peer::{RaftKind, RaftMessage};
 /// The full disks of a set, as far as one replica knows them.
 #[derive(Default)]
 pub(super) struct FullDisks {
+    /// Whether this replica's own disk is full.
     pub(super) is_own_full: bool,
     /// The followers whose last response said that their disk is full.
     followers: BTreeSet<ReplicaId>,
@@ -35,7 +36,8 @@ impl FullDisks {
         }
     }
 
-    /// Returns whether full followers leave a leader without a majority that is in sync and has free space.
+    /// Returns whether full followers leave a leader without a majority that is in sync and has free space. `in_sync`
+    /// includes the leader, whose own disk isn't considered here. Always false if no voter has reported a full disk.
     pub(super) fn block_majority(&self, voters: &[ReplicaId], in_sync: impl Iterator<Item = ReplicaId>) -> bool {
         voters.iter().any(|id| self.followers.contains(id))
             && in_sync.filter(|id| !self.followers.contains(id)).count() <= voters.len() / 2

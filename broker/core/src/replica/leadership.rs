@@ -37,15 +37,19 @@ const SEARCH_TICKS: usize = 4 * ELECTION_TICKS;
 /// A leader's state, which is dropped when its term ends.
 pub(super) struct Leadership {
     pub(super) term: u64,
-    /// The leader serves once this entry is applied (rule G3).
+    /// The leader serves once the entry at this index is applied (rule G3). That is its first entry, or after a failed
+    /// transfer, its last entry at that time.
     serves_from: u64,
-    /// What is left of [`SEARCH_TICKS`].
+    /// Ticks for which the leader still looks for a successor instead of serving. 0 unless its records differed when it
+    /// was elected.
     search_ticks: usize,
+    /// The voters and learners that we have dealt with in this term. The leader itself is never in here.
     followers: BTreeMap<ReplicaId, Follower>,
+    /// Set from the choice of a successor, which is before raft-rs is told, until the transfer is given up.
     transfer: Option<Transfer>,
     /// The time at which the last leadership transfer failed.
     transfer_failed_ms: u64,
-    /// The pause before the next transfer to the preferred leader, which doubles with each failure.
+    /// The pause after a failed transfer, which doubles with each failure. A leader that must leave cuts it short.
     transfer_backoff_ms: u64,
     /// Only messages that were sent after this time extend the lease.
     lease_from_ms: u64,
@@ -68,8 +72,10 @@ struct Transfer {
 #[derive(Clone, Copy)]
 pub(super) struct FollowerResponse {
     pub(super) from: ReplicaId,
+    /// When the leader sent the newest message that the follower has received, on the leader's clock.
     pub(super) echoed_ms: u64,
-    /// Whether the follower wants neither a snapshot nor the leadership.
+    /// Whether the follower wants neither a snapshot nor the leadership, because it is copying or installing a
+    /// snapshot, is unfit, or is shutting down.
     pub(super) is_busy: bool,
 }
 
@@ -78,8 +84,9 @@ pub(super) struct FollowerResponse {
 pub(super) struct Receipts {
     /// The last entry for which the leader wants receipts.
     pub(super) wanted_up_to: u64,
+    /// The highest index for which each voter has sent a receipt that counted.
     pub(super) by_follower: BTreeMap<ReplicaId, u64>,
-    /// The entries up to this index may be acknowledged.
+    /// Every voter has the entries up to this index in memory, so they may be acknowledged early.
     pub(super) received_by_all: u64,
 }
 
@@ -88,7 +95,7 @@ pub(super) struct Receipts {
 struct Follower {
     /// When we sent the newest message that the follower is known to have received.
     echoed_ms: u64,
-    /// Ticks for which the last response still counts towards the majority.
+    /// Ticks for which the last response still counts towards raft-rs's quorum check. The lease doesn't use this.
     active_ticks: usize,
     /// How far the follower is behind our last entry.
     log_lag: Lag,
@@ -99,11 +106,14 @@ struct Follower {
     /// The last such time at which the follower was also accepting entries, so that only the link held it back.
     receiving_ms: Option<u64>,
     probe: Probe,
+    /// The time of the last response before which `log_lag` was over its limit. It has been in sync since, if it is
+    /// now.
     in_sync_since_ms: u64,
     /// When we last sent it a snapshot.
     snapshot_sent_ms: u64,
     /// Whether its last response said that it wants neither a snapshot nor the leadership.
     is_busy: bool,
+    /// Whether its last response said that its records differ from the others' (rule G32).
     records_differ: bool,
     catch_up: CatchUp,
 }
@@ -112,9 +122,12 @@ struct Follower {
 /// follower that drops entries would get probes forever.
 #[derive(Default, PartialEq, Eq)]
 enum Probe {
+    /// No probe was seen on the link's queue since the follower last accepted entries.
     #[default]
     NotSeen,
+    /// The first probe was seen on the link's queue, and may still be on its way.
     Queued,
+    /// The first probe should have arrived by now, so further probes don't count as a sign of a slow link.
     Sent,
 }
 
@@ -122,8 +135,10 @@ enum Probe {
 /// one value of the index, and pick a new one whenever the replica reaches it.
 #[derive(Default)]
 struct Lag {
+    /// The value that the replica has to reach next. `None` before the first note.
     target: Option<LagTarget>,
-    /// The replica has everything up to the value that the index had at this time.
+    /// The replica has everything up to the value that the index had at this time. `None` until it first reaches a
+    /// target.
     caught_up_ms: Option<u64>,
 }
 
@@ -145,6 +160,8 @@ impl Lag {
         }
     }
 
+    /// Returns whether the replica is known to be less than `lag_ms` behind. The lag grows while nothing is noted, even
+    /// if the index stands still.
     fn is_below(&self, lag_ms: u64, now_ms: u64) -> bool {
         self.caught_up_ms.is_some_and(|at| now_ms < at + lag_ms)
     }
@@ -167,6 +184,7 @@ impl Follower {
         self.queued_ms.is_some_and(|queued_ms| sent_ms < queued_ms + ARRIVAL_MS)
     }
 
+    /// Returns whether, within the last [`RECEIVING_MS`], we saw that only a slow link was holding the follower back.
     fn is_receiving(&self, now_ms: u64) -> bool {
         self.receiving_ms.is_some_and(|at| now_ms < at + RECEIVING_MS)
     }
@@ -192,6 +210,8 @@ impl Follower {
 }
 
 impl Leadership {
+    /// Creates the state of a leader whose first own entry is at `first_index`. If its `records_differ`, it doesn't
+    /// serve for the first [`SEARCH_TICKS`], in the hope of finding a successor.
     pub(super) fn new(term: u64, first_index: u64, records_differ: bool) -> Self {
         let search_ticks = if records_differ { SEARCH_TICKS } else { 0 };
         let followers = BTreeMap::new();
@@ -210,8 +230,8 @@ impl Leadership {
         }
     }
 
-    /// Advances the timers, and marks the followers that have responded recently as active for raft-rs's quorum check.
-    /// Call it before ticking raft-rs.
+    /// Advances the timers, measures the lag of the leader's own disk, and marks the followers that have responded
+    /// recently as active for raft-rs's quorum check. Call it before ticking raft-rs.
     pub(super) fn tick(&mut self, raw_node: &mut RawNode<Log>, now_ms: u64) {
         self.own_lag.note(raw_node.raft.raft_log.persisted, raw_node.raft.raft_log.last_index(), now_ms);
         self.search_ticks = self.search_ticks.saturating_sub(1);
@@ -224,13 +244,15 @@ impl Leadership {
         }
     }
 
-    /// Returns whether the leader takes requests: it has applied its first entry, and isn't trying to hand over.
+    /// Returns whether the leader takes requests: it has applied the entry at `serves_from`, and is neither handing
+    /// over nor looking for a successor. This doesn't check the lease.
     pub(super) fn is_serving(&self, applied: u64) -> bool {
         (applied >= self.serves_from || Mutation::ServeBeforeFirstEntry.is_active())
             && self.transfer.is_none()
             && self.search_ticks == 0
     }
 
+    /// Returns the time at which the transfer in progress will be given up, if there is one.
     pub(super) fn transfer_deadline_ms(&self) -> Option<u64> {
         self.transfer.map(|transfer| transfer.deadline_ms)
     }
@@ -243,17 +265,19 @@ impl Leadership {
                 .has_majority(raw_node, |follower| follower.echoed_ms > self.lease_from_ms && follower.is_heard(now_ms))
     }
 
+    /// Returns whether a majority, counting this leader, has received a message that it sent at `since_ms` or later.
     pub(super) fn is_confirmed(&self, raw_node: &RawNode<Log>, since_ms: u64) -> bool {
         self.has_majority(raw_node, |follower| follower.echoed_ms >= since_ms)
     }
 
-    /// Returns whether this leader and the followers that `agree` are a majority.
+    /// Returns whether this leader and the voting followers for which `agrees` is true are a majority of the voters.
     fn has_majority(&self, raw_node: &RawNode<Log>, agrees: impl Fn(&Follower) -> bool) -> bool {
         let voters = &raw_node.store().state.members.voters;
         voters.iter().filter(|id| self.followers.get(id).is_some_and(&agrees)).count() >= voters.len() / 2
     }
 
-    /// Notes that entries or a snapshot are still queued on a follower's link.
+    /// Notes that entries or a snapshot are still queued on a follower's link. The follower then also counts as
+    /// receiving over a slow link, provided that it is accepting entries or this is its first probe.
     pub(super) fn note_waiting(&mut self, raw_node: &RawNode<Log>, id: ReplicaId, now_ms: u64) {
         let Some(progress) = raw_node.raft.prs().get(id.0) else { return };
         let follower = self.followers.entry(id).or_default();
@@ -268,6 +292,8 @@ impl Leadership {
         }
     }
 
+    /// Returns whether a follower behind a slow link is in sync and responsive, but at least [`TRAIL_MS_MAX`] behind
+    /// the commit.
     pub(super) fn has_trailing_follower(&self, now_ms: u64) -> bool {
         self.followers.values().any(|follower| {
             follower.is_receiving(now_ms)
@@ -276,18 +302,22 @@ impl Leadership {
         })
     }
 
+    /// Returns whether a follower on `node` is in sync and responsive, so that producers should wait for it.
     pub(super) fn awaits(&self, node: NodeId, now_ms: u64) -> bool {
         self.followers.iter().any(|(id, follower)| id.node() == node && follower.is_awaited(now_ms))
     }
 
+    /// Returns whether a heartbeat that was sent to `id` at `sent_ms` may have overtaken entries or a snapshot.
     pub(super) fn may_have_overtaken(&self, id: ReplicaId, sent_ms: u64) -> bool {
         self.followers.get(&id).is_some_and(|follower| follower.may_have_overtaken(sent_ms))
     }
 
+    /// Returns whether we have recently seen that only a slow link was holding the follower back.
     pub(super) fn is_receiving(&self, id: ReplicaId, now_ms: u64) -> bool {
         self.followers.get(&id).is_some_and(|follower| follower.is_receiving(now_ms))
     }
 
+    /// Returns whether a follower is keeping up. False for one that hasn't responded yet, and for the leader's own id.
     pub(super) fn is_in_sync(&self, id: ReplicaId, now_ms: u64) -> bool {
         self.followers.get(&id).is_some_and(|follower| follower.is_in_sync(now_ms))
     }
@@ -302,28 +332,33 @@ impl Leadership {
         self.own_lag.is_below(age_ms, now_ms)
     }
 
+    /// Notes whether a follower's records differ. Does nothing for a follower that we don't track yet.
     pub(super) fn note_records_differ(&mut self, id: ReplicaId, records_differ: bool) {
         if let Some(follower) = self.followers.get_mut(&id) {
             follower.records_differ = records_differ;
         }
     }
 
+    /// Returns whether a follower on `node` said in its last response that its records differ.
     pub(super) fn records_differ(&self, node: NodeId) -> bool {
         self.followers.iter().any(|(id, follower)| id.node() == node && follower.records_differ)
     }
 
+    /// Drops our view of the followers on `node`, which ends their throttles. Until they respond again, they count
+    /// neither as in sync nor towards the lease. Their receipts and raft-rs's progress stay.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.followers.retain(|id, _| id.node() != node);
     }
 
-    /// Notes that a snapshot at `index` is being sent, which starts a round of the follower's catch-up.
+    /// Notes that a snapshot at `index` is being sent, which starts a round of the follower's catch-up. That may start,
+    /// change or end a throttle.
     pub(super) fn note_snapshot_sent(&mut self, to: ReplicaId, index: u64, log: &Log, now_ms: u64) {
         let follower = self.followers.entry(to).or_default();
         follower.snapshot_sent_ms = now_ms;
         follower.catch_up.start_round(index, Sample { ms: now_ms, appended_bytes: log.appended_bytes });
     }
 
-    /// Notes that a node was sent `bytes` of the records that its snapshot stands for.
+    /// Notes that a node was sent `bytes` of the records that its snapshot stands for. This may start a throttle.
     pub(super) fn note_copy_sent(&mut self, to: NodeId, bytes: u64, log: &Log, now_ms: u64) {
         let now = Sample { ms: now_ms, appended_bytes: log.appended_bytes };
         for (id, follower) in &mut self.followers {
@@ -333,6 +368,7 @@ impl Leadership {
         }
     }
 
+    /// Returns whether a throttle is in effect for any follower, even if no producer has to wait right now.
     pub(super) fn is_throttling(&self) -> bool {
         self.followers.values().any(|follower| follower.catch_up.is_throttling())
     }
@@ -344,7 +380,8 @@ impl Leadership {
         pins.filter(|index| *index >= log.last_dropped()).min()
     }
 
-    /// Returns whether producers must wait for a follower that catches up (rule G24).
+    /// Returns whether producers must wait for a follower that catches up (rule G24). `open_bytes` is what the leader
+    /// has already collected for its next entry.
     pub(super) fn blocks_producers(&self, log: &Log, window_bytes_max: usize, open_bytes: usize) -> bool {
         self.followers.values().any(|follower| {
             follower.fills_window(log, window_bytes_max)
@@ -352,6 +389,7 @@ impl Leadership {
         })
     }
 
+    /// Updates each follower's throttle, which may suspend or end it.
     pub(super) fn tick_throttles(&mut self, log: &Log, window_bytes_max: usize, now_ms: u64) {
         let now = Sample { ms: now_ms, appended_bytes: log.appended_bytes };
         for follower in self.followers.values_mut() {
@@ -359,7 +397,9 @@ impl Leadership {
         }
     }
 
-    /// Updates our view of a follower from its response, which raft-rs must already have handled.
+    /// Updates our view of a follower from its response, which can extend the lease. If a snapshot for that follower
+    /// seems lost, this also reports the failure to raft-rs, so that it tries again. Responses from non-members are
+    /// ignored. If raft-rs gets the response at all, it must get it first.
     pub(super) fn note_response(&mut self, raw_node: &mut RawNode<Log>, response: FollowerResponse, now_ms: u64) {
         let FollowerResponse { from, echoed_ms, is_busy } = response;
         let Some(progress) = raw_node.raft.prs().get(from.0) else { return };
@@ -397,7 +437,8 @@ impl Leadership {
 
     /// Gives up on an overdue leadership transfer, and starts one to the first of `successors` that can take over.
     /// Unless this leader `must_leave`, it is in no hurry, so it backs off for longer after a failure and wants a
-    /// successor that has been in sync for a while.
+    /// successor that has been in sync for a while. Starting a transfer only stops the leader from serving, and
+    /// [`Self::hand_over_if_drained`] tells the successor later.
     pub(super) fn consider_leadership_transfer(
         &mut self,
         raw_node: &mut RawNode<Log>,
@@ -431,7 +472,8 @@ impl Leadership {
     }
 
     /// Ends a transfer that has missed its deadline. The followers were free to vote in the meantime, so the leader has
-    /// to earn its lease again.
+    /// to earn its lease again. It serves again once its whole log is applied, and the pause before the next transfer
+    /// doubles.
     fn abort_transfer(&mut self, raw_node: &mut RawNode<Log>, now_ms: u64) {
         self.transfer = None;
         raw_node.raft.abort_leader_transfer();
@@ -443,7 +485,8 @@ impl Leadership {
     }
 
     /// Tells the successor to take over once all entries are applied here, so that their producers get a response
-    /// first. An unfit leader doesn't wait, because it may never apply them.
+    /// first. An unfit leader doesn't wait, because it may never apply them. Does nothing without a transfer, or if
+    /// raft-rs is already carrying it out.
     pub(super) fn hand_over_if_drained(&self, raw_node: &mut RawNode<Log>, is_fit: bool) {
         if let Some(Transfer { successor, .. }) = self.transfer
             && raw_node.raft.lead_transferee.is_none()

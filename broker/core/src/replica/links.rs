@@ -14,7 +14,7 @@ const HEARTBEAT_OVERDUE_TICKS: usize = 3;
 impl Replica {
     /// Returns whether a majority has responded to a message that this leader sent at `since_ms` or later, which proves
     /// that no other replica had taken over by then. Unlike the lease, this doesn't rely on followers withholding their
-    /// votes (rule G22).
+    /// votes (rule G22). Always false on a follower.
     pub fn is_confirmed(&self, since_ms: u64) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.is_confirmed(&self.raw_node, since_ms))
     }
@@ -26,6 +26,7 @@ impl Replica {
     }
 
     /// Sends heartbeats immediately, so that [`Self::is_confirmed`] doesn't have to wait for the next regular ones.
+    /// Does nothing on a follower.
     pub fn ask_followers(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
         if let Some(leadership) = &mut self.leadership {
@@ -35,15 +36,16 @@ impl Replica {
     }
 
     /// Notes that entries or a snapshot are still queued on the link to a follower. Call it right before passing that
-    /// follower's heartbeat response to [`Self::step`].
+    /// follower's heartbeat response to [`Self::step`]. Does nothing unless this replica is the leader.
     pub fn note_waiting(&mut self, now_ms: u64, follower: ReplicaId) {
         if let Some(leadership) = &mut self.leadership {
             leadership.note_waiting(&self.raw_node, follower, now_ms);
         }
     }
 
-    /// Returns whether a message is the response to a heartbeat that overtook entries or a snapshot. raft-rs must not
-    /// see it, because it would conclude that those were lost, and resend them after every heartbeat.
+    /// Returns whether a message is the response to a heartbeat of this leader that may have overtaken entries or a
+    /// snapshot. raft-rs must not see it, because it would conclude that those were lost, and resend them after every
+    /// heartbeat.
     pub(super) fn has_overtaken(&self, message: &RaftMessage) -> bool {
         let Some(leadership) = &self.leadership else { return false };
         message.kind == RaftKind::HeartbeatResponse
@@ -52,13 +54,13 @@ impl Replica {
     }
 
     /// Returns the number of voters that are in sync, or that are only behind because their link is slow. Producers
-    /// wait for such voters instead of getting an error.
+    /// wait for such voters instead of getting an error. The count includes the leader, and is 0 on a follower.
     pub fn keeping_up_count(&self) -> usize {
         let voters = self.members().voters.iter();
         voters.filter(|id| self.is_receiving(**id) || self.in_sync().any(|other| other == **id)).count()
     }
 
-    /// Returns whether entries are on their way over a slow link.
+    /// Returns whether this leader has recently seen entries queued on a slow link to any voter.
     pub fn waits_for_links(&self) -> bool {
         self.members().voters.iter().any(|id| self.is_receiving(*id))
     }
@@ -69,11 +71,12 @@ impl Replica {
     }
 
     /// Returns whether a node's replica is in sync and responsive, which makes its link worth holding producers back
-    /// for.
+    /// for. Always false on a follower, and for the leader's own node.
     pub fn awaits(&self, node: NodeId) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.awaits(node, self.now_ms))
     }
 
+    /// Returns whether this replica leads, and has recently seen that only a slow link holds the follower `id` back.
     fn is_receiving(&self, id: ReplicaId) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.is_receiving(id, self.now_ms))
     }

@@ -9,9 +9,11 @@ use raft::{GetEntriesContext, RaftState, StorageError};
 
 use super::conversion;
 
+/// A replica's state and its entries in memory. Changing it stores nothing, since writes are queued separately.
 pub(super) struct Log {
     /// The state as it will be once all writes are durable.
     pub(super) state: ReplicaState,
+    /// The window, followed by the unapplied entries.
     entries: VecDeque<Entry>,
     /// The position of the entry just before the first one in memory.
     last_dropped: LogPosition,
@@ -19,7 +21,8 @@ pub(super) struct Log {
     pub(super) window_bytes: usize,
     /// Memory of the unapplied entries.
     pub(super) pending_bytes: usize,
-    /// Memory of all entries that were added since the last snapshot.
+    /// Memory of all entries that were added since this replica started or last installed a snapshot, including those
+    /// that were dropped or replaced since.
     pub(super) appended_bytes: u64,
 }
 
@@ -29,11 +32,13 @@ fn bytes_of(entry: &Entry) -> usize {
 }
 
 impl Log {
+    /// Creates a log without entries that continues after `state.applied`.
     pub(super) fn new(state: ReplicaState) -> Self {
         let last_dropped = LogPosition { term: state.applied_term, index: state.applied };
         Self { state, entries: VecDeque::new(), last_dropped, window_bytes: 0, pending_bytes: 0, appended_bytes: 0 }
     }
 
+    /// Returns the entry at `index`, or `None` if it was dropped from memory or doesn't exist yet.
     pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
         self.entries.get(index.checked_sub(self.last_dropped.index + 1)? as usize)
     }
@@ -43,7 +48,7 @@ impl Log {
         self.last_dropped.index
     }
 
-    /// Returns the index of the last entry.
+    /// Returns the index of the last entry, even if that is no longer in memory.
     pub(super) fn last(&self) -> u64 {
         self.last_dropped.index + self.entries.len() as u64
     }
@@ -61,7 +66,8 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Marks the next entry as applied, which moves it into the window.
+    /// Marks the next entry as applied, which moves it into the window. Raises the state's commit index to that entry
+    /// if it was lower.
     pub(super) fn apply_next(&mut self) {
         let entry = self.entry(self.state.applied + 1).expect("committed entries are in memory");
         let bytes = bytes_of(entry);
@@ -74,7 +80,8 @@ impl Log {
         self.window_bytes += bytes;
     }
 
-    /// Replaces the log by a snapshot.
+    /// Replaces the log by a snapshot: drops all entries, and takes the members and the applied and commit indexes from
+    /// `at`. The rest of the state stays, including the term and the vote.
     pub(super) fn install(&mut self, at: &SnapshotMetadata) {
         assert!(at.index >= self.state.applied, "a snapshot never takes entries back");
         let members = conversion::from_members(at.get_conf_state());
@@ -82,8 +89,8 @@ impl Log {
         *self = Self::new(ReplicaState { commit: at.index, applied: at.index, applied_term: at.term, members, ..old });
     }
 
-    /// Drops the oldest entries for as long as every replica has them or the window is too large, but never goes beyond
-    /// `droppable` (rule G11).
+    /// Drops the oldest entries for as long as every replica has them (up to `min_matched`) or the window is too large.
+    /// The entries after the index `droppable` always stay, so the window may remain above its limit (rule G11).
     pub(super) fn trim(&mut self, droppable: u64, min_matched: u64, window_bytes_max: usize) {
         while self.last_dropped.index < droppable
             && (self.last_dropped.index < min_matched || self.window_bytes > window_bytes_max)
@@ -145,6 +152,7 @@ impl raft::Storage for Log {
         Ok(self.last())
     }
 
+    /// Returns a snapshot at the applied index, with the members but without content.
     fn snapshot(&self, _: u64, _: u64) -> raft::Result<Snapshot> {
         Ok(conversion::to_snapshot(self.state.applied, self.state.applied_term, &self.state.members))
     }

@@ -16,7 +16,9 @@ const REMOVE: u8 = 2;
 /// The fewest voters that must remain when one is demoted before its replacement is ready.
 const VOTER_COUNT_MIN: usize = 3;
 
-/// Returns the encoded change that `leader` should propose next, if there is one.
+/// Returns the encoded change that `leader` should propose next, if there is one. Only if the set `may_shrink` does
+/// this demote voters and remove unplanned learners. A replica that a newer one on its node has replaced is removed in
+/// any set, and the leader never demotes or removes itself.
 pub(super) fn next_change(
     leader: ReplicaId,
     members: &Members,
@@ -53,6 +55,7 @@ pub(super) fn next_change(
     Some(encode(REMOVE, *unplanned))
 }
 
+/// Returns the voters, followed by the learners.
 fn ids(members: &Members) -> impl Iterator<Item = ReplicaId> {
     members.voters.iter().chain(&members.learners).copied()
 }
@@ -64,7 +67,8 @@ fn newest_on_same_node(members: &Members, id: ReplicaId) -> Option<ReplicaId> {
 
 /// Returns whether a voter that isn't in the plan can be demoted. It normally stays until all planned voters are in
 /// place and in sync. One that is down may go earlier, since it is of no use anyway, and two dead nodes would otherwise
-/// block each other's removal.
+/// block each other's removal. That needs at least [`VOTER_COUNT_MIN`] remaining voters, with a majority of them
+/// keeping up.
 fn may_demote(voter: ReplicaId, members: &Members, plan: &Members, keeps_up: impl Fn(&ReplicaId) -> bool) -> bool {
     if plan.voters.iter().all(|id| members.voters.contains(id) && keeps_up(id)) {
         return true;
@@ -79,6 +83,7 @@ fn encode(kind: u8, id: ReplicaId) -> Vec<u8> {
     [&[kind][..], &id.0.to_le_bytes()].concat()
 }
 
+/// Decodes the body of a membership entry. Returns `None` if it is malformed.
 pub(super) fn decode(body: &[u8]) -> Option<ConfChange> {
     let (kind, id) = body.split_first()?;
     let change_type = match *kind {

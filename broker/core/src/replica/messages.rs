@@ -10,7 +10,8 @@ use super::leadership::FollowerResponse;
 use super::{LeaderClock, Replica, conversion};
 
 impl Replica {
-    /// Handles a message from another replica.
+    /// Handles a message from another replica. Silently drops it if this replica is damaged, or if the message is
+    /// misaddressed, invalid, or comes at a bad time. Any response comes out of a later [`Self::advance`].
     pub fn step(&mut self, now_ms: u64, message: RaftMessage) {
         self.now_ms = now_ms;
 
@@ -61,7 +62,7 @@ impl Replica {
     }
 
     /// Returns whether a follower has so many entries in memory that it must flush or apply some before it takes more.
-    /// With nothing to flush or apply it always takes them, since waiting would free no memory.
+    /// Always false with nothing to flush or apply, since waiting would free no memory.
     fn is_backlog_full(&self) -> bool {
         let log = self.raw_node.store();
         let has_work = self.applied() < self.committed() || !self.writes.is_flushed();
@@ -73,12 +74,15 @@ impl Replica {
 
     /// Returns whether the leader of `term` is still waiting for its leadership transfer, as far as we know. After the
     /// deadline it relies on its lease again, so we must not act on a transfer once we have seen its clock pass that
-    /// time. A replica that hasn't heard from a leader since it started cannot tell, and refuses.
+    /// time. A replica that hasn't heard from a leader since it started cannot tell, and refuses. `deadline_ms` is on
+    /// that leader's clock.
     fn is_transfer_current(&self, term: u64, deadline_ms: u64) -> bool {
         self.leader_clock.term > 0 && self.leader_clock <= LeaderClock { term, ms: deadline_ms }
     }
 
-    /// Handles one of Raft's standard messages.
+    /// Handles one of Raft's standard messages, usually by passing it to raft-rs. There are three exceptions: a
+    /// heartbeat that commits more than we have starts a recovery, an append that contradicts our committed entries
+    /// takes this replica out of service, and a snapshot is held back as an offer to the caller.
     fn handle_raft_message(&mut self, message: RaftMessage) {
         let may_campaign = self.may_campaign();
         let is_current = message.term >= self.term();
@@ -122,7 +126,8 @@ impl Replica {
         }
     }
 
-    /// Passes the response to an append or a heartbeat to raft-rs, and then updates our own view of that follower.
+    /// Passes the response to an append or a heartbeat to raft-rs, unless that heartbeat may have overtaken entries or
+    /// a snapshot. Either way, the leader of the response's term then updates its own view of that follower.
     fn handle_follower_response(&mut self, message: RaftMessage) {
         let RaftMessage { term, from, echoed_ms, is_busy, records_differ, .. } = message;
         if !self.has_overtaken(&message) {
@@ -137,6 +142,7 @@ impl Replica {
         }
     }
 
+    /// Passes a message to raft-rs without further checks.
     fn step_raw_node(&mut self, message: RaftMessage) {
         // The only possible error is a response from a replica that is no longer a member.
         let _ = self.raw_node.step(conversion::to_raft(message));

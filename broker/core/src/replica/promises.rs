@@ -22,12 +22,13 @@ pub(super) struct Promises {
 }
 
 impl Promises {
+    /// Creates disabled promises, of which those up to `last_index` may have been made before this start.
     pub(super) fn new(last_index: u64) -> Self {
         Self { is_enabled: false, last_index, loss: None }
     }
 
-    /// Notes that a leader is about to overwrite the log from `index` on, and records a loss if that drops promised
-    /// entries with data.
+    /// Notes that the log is about to be written from `index` on, which is usually a plain append. If it overwrites
+    /// promised entries, those stop counting as promised, and a loss is recorded if any of them has data.
     pub(super) fn note_truncation(&mut self, log: &Log, index: u64) {
         let promised = (index..=self.last_index).filter_map(|index| log.entry(index));
         let count = promised.filter(|entry| !entry.data.is_empty()).count();

@@ -11,8 +11,11 @@ use super::leadership::Leadership;
 use super::{Replica, conversion, membership};
 
 impl Replica {
-    /// Processes raft-rs's `Ready` until nothing is left to do: queues journal writes, and adds the outgoing messages
-    /// to `out`. The caller fills in the content of snapshots.
+    /// Processes raft-rs's `Ready` until nothing is left to do: queues journal writes, applies no-ops and membership
+    /// changes, and adds the outgoing messages to `out`. The caller fills in the content of snapshots.
+    ///
+    /// Then, unless a snapshot is being installed, it ends a recovery or a crash that is over, updates the stored
+    /// `may_owe_entries`, and trims the window. A damaged replica does none of this.
     pub fn advance(&mut self, out: &mut Vec<RaftMessage>) {
         // Each of these steps can produce more work for the others.
         while !self.is_damaged {
@@ -35,7 +38,8 @@ impl Replica {
         self.assert_invariants();
     }
 
-    /// Creates or drops the leader's state to match raft-rs's role, and brings it up to date.
+    /// Creates or drops the leader's state to match raft-rs's role. A leader also resets its election timers, tells its
+    /// successor to take over if a transfer is ready for that, and recomputes `min_matched`.
     fn update_leadership(&mut self) {
         if self.raw_node.raft.state != StateRole::Leader {
             self.leadership = None;
@@ -104,7 +108,8 @@ impl Replica {
     }
 
     /// Applies the next entry if it is a no-op or a membership change, neither of which the caller ever sees. Returns
-    /// whether it applied one.
+    /// whether it applied one. A membership change waits until it is flushed here. Applying it makes a removed leader
+    /// step down, and any other leader append a no-op.
     fn apply_internal_entry(&mut self) -> bool {
         let Some(entry) = self.next_entry_to_apply() else { return false };
         if !entry.data.is_empty() {
@@ -146,7 +151,7 @@ impl Replica {
     }
 
     /// Takes one `Ready` from raft-rs and queues its writes. Messages that depend on those writes are held back until
-    /// the flush, and the others go to `out`.
+    /// the flush, and the others go to `out`. Also advances `durable_commit`.
     fn process_ready(&mut self, out: &mut Vec<RaftMessage>) {
         let mut ready = self.raw_node.ready();
         self.queue_term_and_vote();
@@ -164,7 +169,7 @@ impl Replica {
         self.raw_node.advance_append_async(ready);
     }
 
-    /// Queues a write if the term or the vote has changed.
+    /// Copies raft-rs's term and vote into the log's state and queues its write, if either has changed.
     fn queue_term_and_vote(&mut self) {
         let term = self.term();
         let vote = match self.raw_node.raft.vote {
@@ -180,7 +185,8 @@ impl Replica {
         }
     }
 
-    /// Replaces the log with the snapshot in `ready`, if it has one, and queues the write.
+    /// Replaces the log with the snapshot in `ready`, if it has one, and queues the write. Records a loss if that drops
+    /// promised entries.
     fn queue_snapshot(&mut self, ready: &Ready) {
         if ready.snapshot().is_empty() {
             return;
@@ -196,7 +202,8 @@ impl Replica {
         self.writes.push_snapshot(&log.state);
     }
 
-    /// Appends the new entries to the log in memory, and queues their writes.
+    /// Appends the new entries to the log in memory, and queues their writes. They replace any entries from their index
+    /// on, which is recorded as a loss if those were promised.
     fn queue_entries(&mut self, ready: &mut Ready) {
         let committed = self.committed();
         let log = self.raw_node.mut_store();
@@ -213,11 +220,12 @@ impl Replica {
         }
     }
 
-    /// Adds the messages that can be sent immediately to `out`, and returns those that must wait for the flush.
+    /// Adds the messages that can be sent immediately to `out`, and returns those that must wait for the flush. If the
+    /// leader has asked for a receipt and we can promise the flush, that receipt goes to `out` too.
     ///
     /// A follower's response promises that its entries are durable, so it has to wait. A leader's messages and
-    /// heartbeat responses only promise the term and the vote, which is why a slow disk doesn't depose a leader (rule
-    /// G1).
+    /// heartbeat responses only wait if the term and the vote aren't durable yet, which is why a slow disk doesn't
+    /// depose a leader (rule G1).
     fn route_messages(&mut self, ready: &mut Ready, out: &mut Vec<RaftMessage>) -> Vec<RaftMessage> {
         let is_receipt_due = std::mem::take(&mut self.is_receipt_due);
         let leader_messages = ready.take_messages();

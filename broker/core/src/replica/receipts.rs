@@ -17,7 +17,8 @@ use super::promises::EarlyAckLoss;
 pub const UNSYNCED_MS_MAX: u64 = 250;
 
 impl Replica {
-    /// Sets whether the set has topics at the level `replicated`. Without them, nothing is acknowledged early.
+    /// Sets whether the set has topics at the level `replicated`. Without them, nothing is acknowledged early. When
+    /// this turns on, all entries that are already in the log count as promised.
     pub fn set_acknowledges_early(&mut self, acknowledges_early: bool) {
         if acknowledges_early && !self.promises.is_enabled {
             // After a clean restart, the replica no longer knows which of its entries it has sent receipts for.
@@ -55,19 +56,22 @@ impl Replica {
     }
 
     /// Returns whether an early acknowledgement may rely on an entry that this replica has not synced yet. A node that
-    /// is stopping must [retire](Self::retire) and then wait until this is false (rule G34).
+    /// is stopping must [retire](Self::retire) and then wait until this is false (rule G34). Always false on a damaged
+    /// replica, so that the node doesn't wait for it.
     pub fn owes_sync(&self) -> bool {
         self.writes.owes_flush() && !self.is_damaged && !Mutation::StopBeforeSync.is_active()
     }
 
-    /// Returns whether an append to a follower should ask for a receipt.
+    /// Returns whether an outgoing message should ask for a receipt, which it does if it is an append that starts at or
+    /// before the last entry for which this leader wants one.
     pub(super) fn wants_receipt(&self, append: &RaftMessage) -> bool {
         let wanted = self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.wanted_up_to);
         !append.entries.is_empty() && append.index < wanted
     }
 
-    /// Returns the receipt that goes ahead of a follower's response to an append, if it can promise to store the
-    /// entries.
+    /// Returns the receipt that goes ahead of a follower's successful response to an append, if it can promise to store
+    /// the entries. This also makes that promise: the entries count as promised, and the replica owes a flush of all
+    /// writes so far.
     pub(super) fn receipt_for(&mut self, response: &RaftMessage) -> Option<RaftMessage> {
         let has_accepted = response.kind == RaftKind::AppendResponse && !response.reject;
         if !has_accepted || !self.can_promise() {
@@ -79,7 +83,9 @@ impl Replica {
         Some(RaftMessage { kind: RaftKind::Receipt, ..response.clone() })
     }
 
-    /// Records a follower's receipt, and advances the index up to which every voter has the entries in memory.
+    /// Records a follower's receipt, and advances the index up to which every voter has the entries in memory. When
+    /// that index rises, the leader promises to flush its own copy. The receipt is ignored unless it is from a voter,
+    /// in this term and within our log, and this leader may acknowledge early right now.
     pub(super) fn handle_receipt(&mut self, receipt: &RaftMessage) {
         let is_current = receipt.term == self.term() || Mutation::ReceiptOfOldTerm.is_active();
         if !is_current || receipt.index > self.last() || !self.may_acknowledge_early() {
@@ -108,9 +114,12 @@ impl Replica {
         }
     }
 
-    /// Stores whether a crash could lose entries that were acknowledged early, so that the next start needs neither the
-    /// metadata nor the way the node stopped to decide whether to wait (rule G35). Writes become durable in order, so
-    /// the flag is only cleared on disk after all promised entries are there. Every entry must have its write.
+    /// Queues a write of the state if its flag `may_owe_entries` has to change. The flag is set while this replica
+    /// counts as crashed, or acknowledges early and isn't shutting down, so that the next start needs neither the
+    /// metadata nor the way the node stopped to decide whether to wait (rule G35).
+    ///
+    /// The writes of all entries must already be queued. Writes become durable in order, so the flag is then only
+    /// cleared on disk after all promised entries are there.
     pub(super) fn store_may_owe_entries(&mut self) {
         let may_owe = self.crash.is_some() || (self.promises.is_enabled && !self.elections.is_retired);
         if may_owe != self.raw_node.store().state.may_owe_entries {
@@ -119,8 +128,8 @@ impl Replica {
         }
     }
 
-    /// Returns whether this replica is the leader, its voters are the planned ones, and all of their disks are keeping
-    /// up.
+    /// Returns whether this replica is the leader, its voters are the planned ones with no change pending, all of their
+    /// disks are keeping up, and it [can promise](Self::can_promise) to store its own copy.
     fn may_acknowledge_early(&self) -> bool {
         let Some(leadership) = &self.leadership else { return false };
         let members = self.members();
@@ -134,8 +143,10 @@ impl Replica {
         is_membership_stable && self.can_promise() && (disks_keep_up || Mutation::EarlyAckDuringStall.is_active())
     }
 
-    /// Returns whether this replica will sync the entries in its memory soon, and will vote by them until then.
-    /// If it crashes first, its next start must know that it may have broken a promise.
+    /// Returns whether this replica may promise to keep the entries in its memory. It must be about to sync them, so
+    /// its disk must not be stalled, and it must vote by them until then, so it must not be recovering, installing a
+    /// snapshot, unfit or shutting down. Its vote and `may_owe_entries` must also be durable, so that after a crash its
+    /// next start knows that it may have broken a promise.
     fn can_promise(&self) -> bool {
         self.writes.disk_busy_since_ms.is_none_or(|since_ms| self.now_ms < since_ms + UNSYNCED_MS_MAX)
             && self.writes.is_vote_flushed()

@@ -10,12 +10,14 @@ use ouzel_protocol::mutation::Mutation;
 use super::Replica;
 
 impl Replica {
-    /// Notes whether a comparison has found that records of this replica differ.
+    /// Notes whether a comparison has found that records of this replica differ. While they do, it avoids leading, and
+    /// reports the mismatch in its responses to the leader.
     pub fn set_records_differ(&mut self, differs: bool) {
         self.elections.records_differ = differs && !Mutation::DifferingReplicaLeads.is_active();
     }
 
-    /// Returns whether a follower has told this leader that its records differ.
+    /// Returns whether the follower on `node` said in its last response that its records differ. Always false unless
+    /// this replica is the leader.
     pub fn follower_differs(&self, node: NodeId) -> bool {
         self.leadership.as_ref().is_some_and(|leadership| leadership.records_differ(node))
     }

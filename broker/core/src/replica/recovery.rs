@@ -58,19 +58,22 @@ pub(super) struct Recovery {
     is_leader_mistaken: bool,
     /// Ticks until the next round of inquiries.
     wait_ticks: usize,
+    /// Set if step 1 ended without a newly committed entry, and the voters with intact logs were not a majority.
     has_found_recovering_majority: bool,
 }
 
 /// Another voter's response to an inquiry.
 struct Response {
     term: u64,
+    /// The highest entry that the voter has, or knows that it had.
     last: LogPosition,
     is_recovering: bool,
 }
 
 impl Recovery {
-    /// Notes the commit index in a response, which only a serving leader sets. Returns whether that leader has
-    /// committed an entry that is newer than our loss.
+    /// Notes the commit index in a response, which only a serving leader sets. The first such response of each newer
+    /// term sets `new_entry` to that leader's next entry. Returns whether the leader has committed `new_entry`, which
+    /// is newer than our loss.
     fn note_commit(&mut self, response: &RaftMessage) -> bool {
         if response.commit > 0 && self.new_entry.is_none_or(|entry| entry.term < response.term) {
             self.new_entry = Some(LogPosition { term: response.term, index: response.index + 1 });
@@ -80,6 +83,7 @@ impl Recovery {
 }
 
 /// Returns the state with which a replica starts after a loss, given the `state` and the `last_entry` that survived.
+/// The state is marked as recovering, and remembers the highest entry that the replica is known to have had.
 pub fn state_after_loss(loss: Loss, state: ReplicaState, last_entry: LogPosition) -> ReplicaState {
     let applied = LogPosition { term: state.applied_term, index: state.applied };
     let known = last_entry.max(applied).max(state.recovery.unwrap_or_default());
@@ -106,14 +110,18 @@ impl Replica {
         self.raw_node.store().state.recovery.is_some()
     }
 
-    /// Returns whether the inquiries showed that a majority of the voters is recovering. If so, any entries that only
-    /// those voters had are lost.
+    /// Returns whether the latest recovery's inquiries showed that the voters with intact logs were not a majority. If
+    /// so, any entries that only the recovering voters had are lost. It stays true after that recovery has ended.
     pub fn has_found_recovering_majority(&self) -> bool {
         self.recovery.has_found_recovering_majority
     }
 
-    /// Drops the log and starts a recovery, because the state machine is missing the effects of applied entries. A
-    /// snapshot will restore them, unless this is the only voter, which then counts as damaged.
+    /// Drops the log and starts a recovery, because the state machine is missing the effects of applied entries, which
+    /// a snapshot will restore. This rebuilds the replica as a follower, so it also forgets what was set with
+    /// [`Self::set_disk_full`], [`Self::set_records_differ`] and [`Self::set_followers_read`].
+    ///
+    /// The only planned voter has nobody to restore it, so it keeps its log and becomes damaged instead. A replica that
+    /// is already damaged stays as it is.
     pub fn start_over(&mut self) {
         if self.is_damaged || self.plan.voters == [self.config.id] {
             return self.damage();
@@ -133,7 +141,8 @@ impl Replica {
         *self = blank;
     }
 
-    /// Starts a recovery, because the leader is counting on entries that this replica doesn't have (rule G7).
+    /// Starts a recovery, because the leader is counting on entries that this replica doesn't have (rule G7). The
+    /// replica keeps its log, becomes a follower without a leader, and queues a write of the new state.
     pub(super) fn begin_recovery(&mut self) {
         self.raw_node.raft.become_follower(self.term(), raft::INVALID_ID);
         self.recovery = Recovery::default();
@@ -150,7 +159,8 @@ impl Replica {
         }
     }
 
-    /// Sends a round of inquiries if one is due.
+    /// Counts a tick, and sends a round of inquiries if one is due. They only pause while we have the upper bound, and
+    /// a leader that isn't counting on entries that we may have lost.
     pub(super) fn tick_recovery(&mut self) {
         let recovery = &mut self.recovery;
         recovery.wait_ticks = recovery.wait_ticks.saturating_sub(1);
@@ -174,7 +184,9 @@ impl Replica {
         }
     }
 
-    /// Tells a recovering replica our term and our last entry.
+    /// Tells a recovering replica our term and our highest known entry, and if we are a serving leader, our commit
+    /// index. A leader first forgets what the sender has acknowledged, and appends a no-op if the sender is waiting for
+    /// an entry that doesn't exist yet.
     pub(super) fn handle_inquiry(&mut self, message: &RaftMessage) {
         let from = message.from;
         let next = self.last() + 1;
@@ -198,7 +210,9 @@ impl Replica {
         self.send_position(RaftKind::InquiryResponse, from, commit);
     }
 
-    /// Records a voter's response, and moves on to step 2 if it was the last one that we needed.
+    /// Records a response to our inquiry, unless we aren't recovering or wouldn't ask its sender. Once all other
+    /// planned voters have responded, or a leader has committed an entry that is newer than our loss, the upper bound
+    /// is known. The replica then becomes a follower in the highest reported term, and uses up its vote in that term.
     pub(super) fn handle_inquiry_response(&mut self, message: &RaftMessage) {
         let node = message.from.node();
         if !self.is_recovering() || self.inquiry_targets().all(|target| target.node() != node) {
@@ -231,8 +245,9 @@ impl Replica {
         }
     }
 
-    /// Drops a message that a recovering replica must not act on, or lowers a commit index that it cannot trust.
-    /// Returns the message unchanged if this replica isn't recovering.
+    /// Drops a message that a recovering replica must not act on, or lowers a commit index that it cannot trust, in
+    /// which case another inquiry will follow. Also remembers a heartbeat's sender as the leader to ask, even if the
+    /// heartbeat is dropped. Returns the message unchanged if this replica isn't recovering.
     pub(super) fn filter_during_recovery(&mut self, message: RaftMessage) -> Option<RaftMessage> {
         if !self.is_recovering() {
             return Some(message);
@@ -261,7 +276,8 @@ impl Replica {
         Some(message)
     }
 
-    /// Returns a position at or above every entry that this replica has acknowledged, and that may still count.
+    /// Returns a position at or above every entry that this replica has acknowledged, and that may still count. That
+    /// only holds once `has_upper_bound` is set.
     fn upper_bound(&self) -> LogPosition {
         self.recovery.responses.values().map(|response| response.last).fold(self.highest_known(), LogPosition::max)
     }
@@ -271,11 +287,12 @@ impl Replica {
         self.last_position().max(self.raw_node.store().state.recovery.unwrap_or_default())
     }
 
+    /// Returns the term and the index of the last entry in the log, whether or not it is flushed.
     pub(super) fn last_position(&self) -> LogPosition {
         LogPosition { term: self.raw_node.raft.raft_log.last_term(), index: self.last() }
     }
 
-    /// Returns the replicas to ask: the other voters, and the leader if it isn't one of them.
+    /// Returns the replicas to ask: the other planned voters, and the leader if it isn't one of them.
     fn inquiry_targets(&self) -> impl Iterator<Item = ReplicaId> {
         let unplanned_leader = match self.recovery.leader {
             Some(leader) if self.other_planned_voters().all(|voter| voter.node() != leader.node()) => Some(leader),
@@ -284,12 +301,16 @@ impl Replica {
         self.other_planned_voters().chain(unplanned_leader)
     }
 
+    /// Returns the voters on other nodes according to the metadata, because our own log may have lost the members.
     fn other_planned_voters(&self) -> impl Iterator<Item = ReplicaId> {
         self.plan.voters.iter().copied().filter(|voter| voter.node() != self.config.id.node())
     }
 
-    /// Sends a message with our term and our highest known entry. It goes through raft-rs's outgoing queue, so that it
-    /// waits for the same flushes as any other response (rule G1).
+    /// Queues a message with our term, our highest known entry, and whether we are recovering. It goes through
+    /// raft-rs's outgoing queue, so that it waits for the same flushes as any other response (rule G1).
+    ///
+    /// `commit` is the index whose commit an inquiry is waiting for, or a serving leader's commit index in the
+    /// response. Otherwise it is 0.
     pub(super) fn send_position(&mut self, kind: RaftKind, to: ReplicaId, commit: u64) {
         let LogPosition { term: log_term, index } = self.highest_known();
         let message = Message {

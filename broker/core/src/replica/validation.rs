@@ -16,7 +16,8 @@ const _: () = assert!(crate::limits::RESTORE_TERM_COUNT < TERM_STEP_MAX);
 const NUMBER_END: u64 = u64::MAX / 2;
 
 impl Replica {
-    /// Returns whether this replica has gone an election timeout without hearing from a leader.
+    /// Returns whether this replica neither leads nor has a leader that it knows to be alive: it has gone an election
+    /// timeout without hearing from one, has seen the leader's process exit, has just stepped down, or is in a new set.
     pub fn is_leaderless(&self) -> bool {
         self.leadership.is_none() && self.elections.may_vote()
     }
@@ -40,8 +41,8 @@ impl Replica {
         message.term <= term_max
     }
 
-    /// Returns whether an append has a different term for an entry that is already committed here. raft-rs assumes that
-    /// this cannot happen, and doesn't check.
+    /// Returns whether an append has a different term for an entry that is already committed here, counting the entry
+    /// that precedes the append. raft-rs assumes that this cannot happen, and doesn't check.
     pub(super) fn is_contradicted_by(&self, append: &RaftMessage) -> bool {
         let log = &self.raw_node.raft.raft_log;
         (append.index..=self.committed()).zip(terms(append)).any(|(index, term)| {
@@ -51,8 +52,8 @@ impl Replica {
         })
     }
 
-    /// Returns whether `id` is on another node of this set. The metadata set accepts any node that has a link to us,
-    /// because its leader may be on a node that we haven't heard of yet.
+    /// Returns whether `id` is on another node that has a current or planned member of this set. The metadata set
+    /// accepts any other node that has a link to us, because its leader may be on a node that we haven't heard of yet.
     fn is_known_peer(&self, id: ReplicaId) -> bool {
         let is_known =
             all_members(self.members()).chain(all_members(&self.plan)).any(|known| known.node() == id.node());

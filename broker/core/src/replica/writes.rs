@@ -18,10 +18,11 @@ pub(super) struct Writes {
     queue: VecDeque<(Write, Option<WriteMark>)>,
     /// The number of entries at the back of the queue, after the last state.
     trailing_entry_count: usize,
+    /// The `Ready`s that are waiting for a flush, oldest first.
     deferred: VecDeque<DeferredReady>,
     /// The newest mark that was handed out.
     last: WriteMark,
-    /// The last write of the term and the vote.
+    /// The last write of the term and the vote, or of the start of a recovery.
     last_vote: WriteMark,
     /// The last write that replaced the whole log.
     last_snapshot: WriteMark,
@@ -31,7 +32,7 @@ pub(super) struct Writes {
     promised: WriteMark,
     /// All writes up to this one are durable.
     flushed: WriteMark,
-    /// The caller has taken the writes of all entries up to this index.
+    /// The caller has taken the writes of all entries up to this index, though they may not be durable yet.
     pub(super) started_index: u64,
     /// When the oldest unfinished write on this node's disk began, whichever set or shard it belongs to.
     pub(super) disk_busy_since_ms: Option<u64>,
@@ -39,6 +40,7 @@ pub(super) struct Writes {
 
 /// One or more of raft-rs's `Ready`s that are waiting for the same flush.
 struct DeferredReady {
+    /// The write that must be durable before the messages are sent.
     mark: WriteMark,
     /// The number of the newest `Ready`, which is reported to raft-rs after the flush.
     number: u64,
@@ -46,6 +48,7 @@ struct DeferredReady {
 }
 
 impl Writes {
+    /// Creates an empty queue for a log that is already stored up to `last_index`.
     pub(super) fn new(last_index: u64) -> Self {
         Self { started_index: last_index, ..Self::default() }
     }
@@ -56,26 +59,33 @@ impl Writes {
         self.push(Write::Entry { index, entry });
     }
 
+    /// Queues a state with a new term or vote, or one that starts a recovery, and asks for a flush. Until that ends,
+    /// [`Self::is_vote_flushed`] is false, which holds back all new messages.
     pub(super) fn push_vote(&mut self, state: &ReplicaState) {
         self.last_vote = self.push(Write::State { state: state.clone(), is_snapshot: false });
     }
 
+    /// Queues a state that replaces the whole log, and asks for a flush. Until that ends, [`Self::is_installing`] is
+    /// true.
     pub(super) fn push_snapshot(&mut self, state: &ReplicaState) {
         self.last_snapshot = self.push(Write::State { state: state.clone(), is_snapshot: true });
     }
 
+    /// Queues a state in which [`ReplicaState::may_owe_entries`] has changed, and asks for a flush.
     pub(super) fn push_may_owe(&mut self, state: &ReplicaState) {
         self.last_may_owe = self.push(Write::State { state: state.clone(), is_snapshot: false });
     }
 
-    /// Queues a state that replaces the whole log, and drops the messages of the old one.
+    /// Queues a state that replaces the whole log, and drops the deferred `Ready`s and messages of the old one. Writes
+    /// that are already queued stay, but no entry's write counts as started any more.
     pub(super) fn start_over(&mut self, state: &ReplicaState) {
         self.deferred.clear();
         self.started_index = 0;
         self.push_snapshot(state);
     }
 
-    /// Queues a state after all queued entries, without asking for a flush.
+    /// Queues a state after all queued entries, without asking for a flush. If the last queued write is also such a
+    /// state, the new one replaces it.
     pub(super) fn push_progress(&mut self, state: &ReplicaState) {
         self.trailing_entry_count = 0;
         self.push_applied(state);
@@ -96,6 +106,7 @@ impl Writes {
         }
     }
 
+    /// Queues a write that needs a flush at the back, and returns its new mark.
     fn push(&mut self, write: Write) -> WriteMark {
         match write {
             Write::Entry { .. } => self.trailing_entry_count += 1,
@@ -106,11 +117,14 @@ impl Writes {
         self.last
     }
 
+    /// Returns the next write without taking it.
     pub(super) fn next(&self) -> Option<&Write> {
         self.queue.front().map(|(write, _)| write)
     }
 
-    /// Takes the next write. If it is an entry that is still part of the log, that entry may be applied from now on.
+    /// Takes the next write, with its mark if it needs a flush. If it is an entry that is still part of the log and
+    /// that no queued write will replace, this advances `started_index`, so the entry may be applied once it is
+    /// committed.
     pub(super) fn take(&mut self, log: &Log) -> Option<(Write, Option<WriteMark>)> {
         let taken = self.queue.pop_front()?;
         self.trailing_entry_count = self.trailing_entry_count.min(self.queue.len());
@@ -132,7 +146,8 @@ impl Writes {
         self.queue.iter().any(|(write, _)| matches!(write, Write::Entry { index: queued, .. } if *queued <= index))
     }
 
-    /// Holds back the `Ready` with this number, and its messages, until all writes so far are durable.
+    /// Holds back the `Ready` with this number, and its messages, until all marked writes so far are durable. Even if
+    /// they already are, it only comes out with the next [`Self::release`].
     pub(super) fn defer(&mut self, number: u64, mut messages: Vec<RaftMessage>) {
         match self.deferred.back_mut() {
             Some(newest) if newest.mark == self.last => {
@@ -143,13 +158,14 @@ impl Writes {
         }
     }
 
+    /// Notes that all writes up to `mark` are durable.
     pub(super) fn flushed(&mut self, mark: WriteMark) {
         assert!(self.flushed <= mark && mark <= self.last, "flushes end in order");
         self.flushed = mark;
     }
 
     /// Adds the messages whose writes are now durable to `out`. Returns the number of the last `Ready` that was
-    /// released.
+    /// released, which the caller must report to raft-rs as persisted, or `None` if none was.
     pub(super) fn release(&mut self, out: &mut Vec<RaftMessage>) -> Option<u64> {
         let mut last_number = None;
         while let Some(ready) = self.deferred.pop_front_if(|ready| ready.mark <= self.flushed) {
@@ -164,23 +180,27 @@ impl Writes {
         self.promised = self.last;
     }
 
+    /// Returns whether a write that an early acknowledgement may rely on isn't durable yet.
     pub(super) fn owes_flush(&self) -> bool {
         self.flushed < self.promised
     }
 
+    /// Returns whether all marked writes are durable. Writes without a mark may still be queued.
     pub(super) fn is_flushed(&self) -> bool {
         self.flushed == self.last
     }
 
+    /// Returns whether the last state from [`Self::push_vote`] is durable, or there was none.
     pub(super) fn is_vote_flushed(&self) -> bool {
         self.flushed >= self.last_vote
     }
 
+    /// Returns whether the last state from [`Self::push_may_owe`] is durable, or there was none.
     pub(super) fn is_may_owe_flushed(&self) -> bool {
         self.flushed >= self.last_may_owe
     }
 
-    /// Returns whether a snapshot is still on its way to the disk.
+    /// Returns whether a snapshot, or the blank state from [`Self::start_over`], is still on its way to the disk.
     pub(super) fn is_installing(&self) -> bool {
         self.flushed < self.last_snapshot
     }
