@@ -164,7 +164,7 @@ impl ShareState {
     /// Returns whether the runs have records, ascend without an overlap, and stay within `next_offset` and within their
     /// limit. Check each state that comes from a disk or a peer.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.unfinished_count() <= u64::from(UNFINISHED_COUNT_MAX)
             && end_of_runs(&self.unfinished).is_some_and(|end| (end..=Offset::MAX).contains(&self.next_offset))
     }
@@ -227,11 +227,11 @@ mod tests {
 
     #[test]
     fn only_ascending_runs_below_the_next_offset_are_sound() {
-        assert!(state(&[], 0).is_sound() && state(&[(3, 4), (7, 3)], 10).is_sound());
+        assert!(state(&[], 0).is_valid() && state(&[(3, 4), (7, 3)], 10).is_valid());
         for runs in [&[(3, 0)][..], &[(3, 5), (7, 1)], &[(7, 1), (3, 1)], &[(9, 2)], &[(u64::MAX, 1)]] {
-            assert!(!state(runs, 10).is_sound(), "{runs:?}");
+            assert!(!state(runs, 10).is_valid(), "{runs:?}");
         }
         let too_many: Vec<_> = (0..=u64::from(UNFINISHED_COUNT_MAX)).map(|offset| (offset, 1)).collect();
-        assert!(!state(&too_many, 1_000_000).is_sound() && !state(&[], u64::MAX).is_sound());
+        assert!(!state(&too_many, 1_000_000).is_valid() && !state(&[], u64::MAX).is_valid());
     }
 }

@@ -315,7 +315,7 @@ impl MetadataImage {
     }
 
     /// Returns whether a replica set has nodes, all of them members and none twice.
-    fn is_sound(&self, set: &ReplicaSet) -> bool {
+    fn is_valid(&self, set: &ReplicaSet) -> bool {
         let known = self.members.keys().filter(|node| set.nodes.contains(node)).count();
         known > 0 && known == set.nodes.len() && set.slot < limits::SHARD_COUNT_MAX
     }
@@ -407,7 +407,7 @@ impl MetadataImage {
             }
         }
         assert!(self.moves().all(|(id, moving)| self.is_possible(id, moving)), "moves fit their partitions");
-        assert!(self.tiers().all(|(id, tier)| ids.contains(&id) && tier.is_sound()), "tiers fit their partitions");
+        assert!(self.tiers().all(|(id, tier)| ids.contains(&id) && tier.is_valid()), "tiers fit their partitions");
         let mut shares = Shares::default();
         self.topics.values().for_each(|topic| shares.add(&topic.holder, topic.share()));
         self.groups.values().for_each(|group| shares.add(&group.holder, group.share()));

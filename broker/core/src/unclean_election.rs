@@ -19,7 +19,7 @@ pub struct SurvivingReplica {
     /// The offset from which records may be lost.
     pub end: Offset,
     /// Unset if the node knows of damage.
-    pub is_sound: bool,
+    pub is_intact: bool,
     /// The offset below which records are deleted.
     pub log_start: Offset,
 }

@@ -92,7 +92,7 @@ fn with_pages(main: StoredShare, mut pages: BTreeMap<u16, Vec<UnfinishedRun>>) -
     let mut unfinished = Vec::from_iter(pages.into_values().flatten().chain(state.unfinished.iter().copied()));
     unfinished.sort_by_key(|run| run.first_offset);
     let whole = ShareState { unfinished, ..state };
-    if has_all_pages && whole.is_sound() {
+    if has_all_pages && whole.is_valid() {
         return whole;
     }
     ShareState { next_offset: index.start_offset.min(state.start_offset()), unfinished: Vec::new(), ..state }

@@ -159,11 +159,11 @@ impl TransactionRecord {
             return (value? == VALUE_VERSION.to_le_bytes()).then(Self::loss);
         }
         let state = value.map(decode_state).transpose().ok()?;
-        let is_sound = |state: &TransactionState| {
+        let is_valid = |state: &TransactionState| {
             state.producer.epoch <= ProducerEpoch::MAX
                 && state.ending.as_ref().is_none_or(|ending| ending.marker.number.is_some())
         };
-        state.as_ref().is_none_or(is_sound).then(|| Self { id: id.into(), state })
+        state.as_ref().is_none_or(is_valid).then(|| Self { id: id.into(), state })
     }
 }
 

@@ -176,9 +176,9 @@ impl ReplicatedDirectWriteRef {
 
     /// Returns the operation with the batch; `None` if `inner` is not the content of the inner blocks.
     pub(crate) fn operation(&self, inner: &[u8]) -> Option<Vec<u8>> {
-        let is_sound = inner.len() == self.location.inner_bytes()
+        let is_valid = inner.len() == self.location.inner_bytes()
             && inner.chunks(BLOCK).map(crc::crc32c).eq(self.checksums.iter().copied());
-        is_sound.then(|| {
+        is_valid.then(|| {
             let mut body = Vec::new();
             write_batch(
                 self.location.partition,

@@ -119,7 +119,7 @@ impl MetadataImage {
             }
             Record::BatchLimitsSet { node, limits } => Arc::make_mut(&mut self.batch_limits).set(*node, *limits),
             Record::SetsCreated { sets } => {
-                if !sets.iter().all(|set| self.is_sound(set)) {
+                if !sets.iter().all(|set| self.is_valid(set)) {
                     return Err(self.does_not_fit("a replica set includes nodes that are not members".to_owned()));
                 }
                 Arc::make_mut(&mut self.sets).extend_from_slice(sets);
@@ -149,7 +149,7 @@ impl MetadataImage {
     fn apply_register(&mut self, member: &Member, version: MetadataVersion) -> Result<(), MetadataError> {
         let node = member.id.node();
         let known = self.members.get(&node).map(|known| known.id);
-        if !member.registration.is_sound() || known > Some(member.id) || self.removed(node) >= Some(member.id) {
+        if !member.registration.is_valid() || known > Some(member.id) || self.removed(node) >= Some(member.id) {
             return Err(self.does_not_fit(format!("node {node} cannot register as {}", member.id)));
         }
         if known != Some(member.id) {

@@ -56,7 +56,7 @@ impl Registration {
         self.peer_address().1.len() as u16
     }
 
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         (1..=crate::limits::SHARD_COUNT_MAX).contains(&self.shards())
     }
 }

@@ -174,7 +174,7 @@ impl MetadataImage {
         replaces: Option<ReplicaId>,
         may_lose: bool,
     ) -> Result<Record, MetadataError> {
-        if !registration.is_sound() {
+        if !registration.is_valid() {
             return Err(MetadataError::InvalidShards { got: registration.shards(), max: limits::SHARD_COUNT_MAX });
         }
         let id = match self.members.get(&node) {

@@ -236,10 +236,10 @@ impl MetadataImage {
         }
 
         let are_legal = members.is_sorted_by(|a, b| a.id.node() < b.id.node())
-            && members.iter().all(|member| member.registration.is_sound());
+            && members.iter().all(|member| member.registration.is_valid());
         self.members = Arc::new(members.into_iter().map(|member| (member.id.node(), member)).collect());
         self.sets = Arc::new(sets);
-        if !are_legal || self.set(SetId::METADATA).is_none() || !self.sets().all(|(_, set)| self.is_sound(set)) {
+        if !are_legal || self.set(SetId::METADATA).is_none() || !self.sets().all(|(_, set)| self.is_valid(set)) {
             return Err("members and replica sets contradict each other".to_owned());
         }
         Ok(())

@@ -115,7 +115,7 @@ impl Tier {
             TierStep::Delete { start } => Some(self.starting_at(start)),
             TierStep::Discard { seen } => (Some(seen) == self.newest_id()).then(|| self.discarded()),
         };
-        next.filter(Self::is_sound)
+        next.filter(Self::is_valid)
     }
 
     /// Returns the next generation, which has no chunks. A chunk of this one can never join it.
@@ -124,7 +124,7 @@ impl Tier {
     }
 
     /// Returns whether the fields agree with each other.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         let Some(newest) = self.newest else { return self.start == self.end && self.bytes == 0 };
         self.start.max(newest.base) < self.end
             && newest.end == self.end

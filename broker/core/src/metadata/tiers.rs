@@ -118,7 +118,7 @@ impl MetadataImage {
     }
 
     pub(super) fn apply_tiers(&mut self, tiers: &[(PartitionId, Tier)]) -> Result<(), MetadataError> {
-        let fits = |id, tier: &Tier| self.locate(id).is_some() && tier.is_sound();
+        let fits = |id, tier: &Tier| self.locate(id).is_some() && tier.is_valid();
         if let Some((id, _)) = tiers.iter().find(|(id, tier)| !fits(*id, tier)) {
             return Err(self.does_not_fit(format!("partition {id} cannot have this tier")));
         }

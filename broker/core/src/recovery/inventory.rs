@@ -86,5 +86,5 @@ impl Inventory {
 }
 
 structures! {
-    impl SurvivingReplica { epoch, end, is_sound, log_start }
+    impl SurvivingReplica { epoch, end, is_intact, log_start }
 }

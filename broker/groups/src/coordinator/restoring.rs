@@ -57,7 +57,7 @@ impl GroupCoordinator {
         if partitions.any(|partition| partition.0 >= partition_count) {
             return invalid("the topic has no such partition");
         }
-        if !request.shares.iter().all(|(_, state)| state.is_sound()) {
+        if !request.shares.iter().all(|(_, state)| state.is_valid()) {
             return invalid("the state of the queue is inconsistent");
         }
         Ok(name.into())

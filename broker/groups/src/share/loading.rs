@@ -54,7 +54,7 @@ impl ShareGroup {
         self.remove_unused_pages(at, effects);
         let Some(progress) = self.table.progress(at) else { return };
         let pages = progress.pages.as_deref().cloned().unwrap_or_default();
-        if pages.match_index(&progress.main.pages) && progress.to_state().is_sound() {
+        if pages.match_index(&progress.main.pages) && progress.to_state().is_valid() {
             return;
         }
 

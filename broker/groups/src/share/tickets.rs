@@ -102,7 +102,7 @@ impl ShareGroup {
         is_open: bool,
     ) -> Result<Vec<ShareRecord>, TicketError> {
         let bounds = replaced.iter().flat_map(|range| [range.start, range.end]);
-        if !state.is_sound() || !bounds.chain([Offset::MAX]).is_sorted() {
+        if !state.is_valid() || !bounds.chain([Offset::MAX]).is_sorted() {
             return Err(TicketError::Unsound);
         }
 

@@ -46,7 +46,7 @@ pub(crate) struct LocalReplica {
     /// The role after the last event, which [`Self::event`] compares with the new one to detect a change.
     role: Cell<Role>,
     /// Set by [`Self::end`], so that the `Damaged` role of a retired set is not logged as a failure.
-    is_ended: Cell<bool>,
+    is_set_retired: Cell<bool>,
     /// Whether producers were throttled at the last tick, so that we only log when it starts.
     is_throttling: Cell<bool>,
     /// Whether the replica was recovering at the last tick, so that we only log changes.
@@ -118,7 +118,7 @@ impl LocalReplica {
             readers: Readers::default(),
             early_acks: EarlyAcks::default(),
             role: Cell::new(Role::Following),
-            is_ended: Cell::new(false),
+            is_set_retired: Cell::new(false),
             is_throttling: Cell::new(false),
             was_recovering: Cell::new(false),
             had_recovering_majority: Cell::new(false),
@@ -303,7 +303,7 @@ impl LocalReplica {
     /// Shuts down the replica of a retired set by marking it as damaged, which fails its pending proposals, and then
     /// removes the set from the store. Its tasks must have ended.
     pub(crate) async fn end(&self) {
-        self.is_ended.set(true);
+        self.is_set_retired.set(true);
         self.event(Replica::damage);
         // This only fails if the log is poisoned or closed, and the next start will know that the set is retired.
         let _ = self.store.remove_set(self.config.set).await;
@@ -395,7 +395,7 @@ impl LocalReplica {
         let was_leading = self.role.replace(role) == Role::Leading;
         if was_leading {
             let reason = match role {
-                Role::Damaged if self.is_ended.get() => "the replica set was retired",
+                Role::Damaged if self.is_set_retired.get() => "the replica set was retired",
                 Role::Damaged => "the replica failed",
                 Role::Following if term > self.leading_term.get() => "another replica started an election",
                 Role::Following => "lost contact with the majority",
@@ -416,7 +416,7 @@ impl LocalReplica {
                 tracing::info!(set, term, "leading a replica set");
                 self.announce();
             }
-            Role::Damaged if self.is_ended.get() => {}
+            Role::Damaged if self.is_set_retired.get() => {}
             Role::Damaged if self.state().has_diverged() => tracing::error!(
                 set,
                 "a replica is out of service: it has committed records that the other nodes have lost; save this data \

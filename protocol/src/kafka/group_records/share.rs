@@ -114,7 +114,7 @@ impl SharePartitionValue<'_> {
             checksum: self.page_checksum.cast_unsigned(),
             start_offset: Offset(self.page_start_offset.try_into().ok()?),
         };
-        state.is_sound().then_some(StoredShare {
+        state.is_valid().then_some(StoredShare {
             ticket: ShareTicket(self.ticket.cast_unsigned()),
             sequence: ShareSequence(self.sequence.cast_unsigned()),
             loader_epoch: LeaderEpoch(self.loader_epoch.cast_unsigned()),

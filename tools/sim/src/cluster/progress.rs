@@ -1,4 +1,4 @@
-//! Checks that a cluster works while a fault lasts, if the fault leaves a majority. The clients of each sound node must
+//! Checks that a cluster works while a fault lasts, if the fault leaves a majority. The clients of each healthy node must
 //! create a topic, get producer ids, and write and read at the leaders that this node names.
 
 use std::cell::RefCell;
@@ -43,12 +43,12 @@ pub(super) fn check(cluster: &mut Cluster, strike: impl FnOnce(&mut Cluster) -> 
     cluster.expect(|cluster| missing(cluster).or_else(|| cluster.flaw()));
 
     let failed_node = strike(cluster);
-    let is_sound =
+    let is_healthy =
         |node: &usize| !matches!(failed_node, FailedNode::Node(out) | FailedNode::Deceived(out) if out == *node);
-    let sound: Vec<_> = (0..cluster.node_count()).filter(is_sound).collect();
-    let creator = sound[cluster.clients.draw(sound.len() as u64) as usize];
+    let healthy: Vec<_> = (0..cluster.node_count()).filter(is_healthy).collect();
+    let creator = healthy[cluster.clients.draw(healthy.len() as u64) as usize];
     let steps = Steps::default();
-    for node in sound {
+    for node in healthy {
         let own = Rc::new(cluster.nodes.only(node));
         let client = Client { clients: Rc::clone(&cluster.clients), own, node, failed_node, steps: Rc::clone(&steps) };
         for ledger in ledgers(&cluster.clients, Kind::Older) {

@@ -9,8 +9,8 @@ fn nodes(ids: &[u32]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-fn copy(epoch: u32, end: u64, is_sound: bool) -> SurvivingReplica {
-    SurvivingReplica { epoch: LeaderEpoch(epoch), end: Offset(end), is_sound, log_start: Offset::ZERO }
+fn copy(epoch: u32, end: u64, is_intact: bool) -> SurvivingReplica {
+    SurvivingReplica { epoch: LeaderEpoch(epoch), end: Offset(end), is_intact, log_start: Offset::ZERO }
 }
 
 /// Returns the inventory of a node that has replicas of the first partitions.

@@ -227,7 +227,7 @@ impl World {
             assert!(base <= self.stored.sequence);
             self.stored.sequence = sequence;
             apply(&mut self.stored.state, &store);
-            assert!(self.stored.state.is_sound());
+            assert!(self.stored.state.is_valid());
         }
         (ticket, sequence) == (self.stored.ticket, self.stored.sequence)
     }

@@ -172,10 +172,14 @@ async fn copies(
         let Some(copy) = copies.get_mut(&found.id) else { continue };
         let files = shard.fs().read_dir(&found.directory(&setup.data_dir)).await.unwrap_or_default();
         let file_bytes: u64 = files.iter().filter(|file| file.name.ends_with(".segment")).map(|file| file.bytes).sum();
-        let is_sound = file_bytes >= found.segments.iter().map(|segment| segment.bytes).sum()
+        let is_intact = file_bytes >= found.segments.iter().map(|segment| segment.bytes).sum()
             && found.segments.iter().all(|segment| !segment.is_damaged && segment.known_damage.is_none());
-        *copy =
-            SurvivingReplica { epoch: found.leader_epoch, end: found.end_offset, is_sound, log_start: found.log_start };
+        *copy = SurvivingReplica {
+            epoch: found.leader_epoch,
+            end: found.end_offset,
+            is_intact,
+            log_start: found.log_start,
+        };
     }
     add_stored(&mut copies, &recovered.sets, image);
     copies

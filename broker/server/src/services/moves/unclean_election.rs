@@ -150,7 +150,7 @@ impl Moves {
             let replica = SurvivingReplica {
                 epoch: store.last_epoch(id).ok()?,
                 end: store.end_offset(id).ok()?,
-                is_sound: !damaged.iter().any(|damage| damage.partition == id),
+                is_intact: !damaged.iter().any(|damage| damage.partition == id),
                 log_start: store.log_start(id).ok()?,
             };
             Some((id, replica))

@@ -234,7 +234,7 @@ impl Keeper {
         let call = LoadShare { coordinator, request: LoadShareRequest { key: self.key(), leader_epoch, awaits_close } };
         let loaded = state.rpc().call(Target::LeaderOf(coordinator), call).await?;
         let LoadedShare { ticket, state: stored, is_tight } = loaded.ok_or(ErrorCode::GroupIdNotFound)?;
-        if !stored.is_sound() {
+        if !stored.is_valid() {
             return Err(ErrorCode::CorruptMessage);
         }
 
