@@ -23,10 +23,10 @@ use ouzel_runtime::{Instant, Shard, timeout_at};
 /// Operations in flight while nobody appends.
 const TURNS: usize = 4;
 /// The tail counts as quiet if no entry was written or synced for this long, and no commit is in flight.
-const TAIL_QUIET: Duration = Duration::from_millis(100);
+const APPENDS_QUIET: Duration = Duration::from_millis(100);
 /// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
-const BESIDE_TAIL_BYTES_MAX: usize = 128 * 1024;
+const BESIDE_APPENDS_BYTES_MAX: usize = 128 * 1024;
 
 /// The longest wait of one operation for the budget. Reads without a turn, as when groups are loaded, would exceed it.
 const DEBT_MAX: Duration = Duration::from_secs(2);
@@ -96,18 +96,18 @@ pub(crate) fn pause_after(worked: Duration, backlog_bytes: u64, backlog_bytes_ma
 pub struct BackgroundTurn {
     _permit: Permit,
     _budget: Option<Permit>,
-    is_beside_tail: bool,
+    is_beside_appends: bool,
 }
 
 impl BackgroundTurn {
     /// Returns the size of the operation in bytes. `most` is its size while nobody appends.
     pub fn bytes(&self, most: usize) -> usize {
-        if self.is_beside_tail { most.min(BESIDE_TAIL_BYTES_MAX) } else { most }
+        if self.is_beside_appends { most.min(BESIDE_APPENDS_BYTES_MAX) } else { most }
     }
 
     /// Returns whether somebody appended when the turn began.
-    pub(crate) fn is_beside_tail(&self) -> bool {
-        self.is_beside_tail
+    pub(crate) fn is_beside_appends(&self) -> bool {
+        self.is_beside_appends
     }
 }
 
@@ -202,23 +202,23 @@ impl BackgroundQueue {
     }
 
     /// Returns whether somebody appends.
-    pub(crate) fn is_tail_busy(&self) -> bool {
-        self.is_committing.get() || self.committed_at.get().is_some_and(|at| self.shard.now() <= at + TAIL_QUIET)
+    pub(crate) fn has_recent_appends(&self) -> bool {
+        self.is_committing.get() || self.committed_at.get().is_some_and(|at| self.shard.now() <= at + APPENDS_QUIET)
     }
 
     /// Returns whether reads may use the whole disk: nobody appends, and there is no budget.
     pub(crate) fn is_wide(&self) -> bool {
-        !self.is_tail_busy() && self.bytes_per_second_max.is_none()
+        !self.has_recent_appends() && self.bytes_per_second_max.is_none()
     }
 
     /// Returns the size of a consumer's read in bytes. `most` is its size while several operations may be in flight.
     pub(crate) fn read_bytes(&self, most: usize) -> usize {
-        if self.is_wide() { most } else { most.min(BESIDE_TAIL_BYTES_MAX) }
+        if self.is_wide() { most } else { most.min(BESIDE_APPENDS_BYTES_MAX) }
     }
 
     /// Runs the read of a consumer in a turn.
     pub(crate) async fn read<T>(&self, read: impl Future<Output = T>) -> T {
-        let beside_tail = if self.is_tail_busy() { Some(self.reading.acquire(1).await) } else { None };
+        let beside_appends = if self.has_recent_appends() { Some(self.reading.acquire(1).await) } else { None };
         if self.backoff.get().next_read_at() > self.shard.now() {
             self.shard.sleep_until(self.backoff.get().next_read_at()).await;
         }
@@ -226,7 +226,7 @@ impl BackgroundQueue {
         let begun = self.shard.now();
         let output = read.await;
         let ended = self.shard.now();
-        if beside_tail.is_some() {
+        if beside_appends.is_some() {
             self.backoff.set(self.backoff.get().after_read(ended - begun, ended));
         }
         output
@@ -247,8 +247,8 @@ impl BackgroundQueue {
 
     /// Waits for a turn, but not for the budget.
     pub(crate) async fn urgent_turn(&self) -> BackgroundTurn {
-        let permit = self.turns.acquire(if self.is_tail_busy() { TURNS } else { 1 }).await;
-        BackgroundTurn { _permit: permit, _budget: None, is_beside_tail: self.is_tail_busy() }
+        let permit = self.turns.acquire(if self.has_recent_appends() { TURNS } else { 1 }).await;
+        BackgroundTurn { _permit: permit, _budget: None, is_beside_appends: self.has_recent_appends() }
     }
 
     /// Takes transferred bytes from the budget.

@@ -229,7 +229,7 @@ impl Core {
 
     /// Handles the result of a write or sync outside of the journal. A full disk is noted. A failed read is left to the
     /// caller. Any other I/O error poisons the log.
-    pub(crate) fn settled<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    pub(crate) fn handle_io_result<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result {
             if error.is_disk_full() {
                 self.set_disk_full(true);

@@ -447,8 +447,8 @@ impl Journal {
     }
 
     /// Claims the right to create another file, and returns its slot. Returns `None` if one is already being created,
-    /// or if the journal has reached its limit. The caller must follow up with [`Self::end_file`].
-    pub(crate) fn begin_file(&self, config: &StoreConfig) -> Option<usize> {
+    /// or if the journal has reached its limit. The caller must follow up with [`Self::finish_preparing_file`].
+    pub(crate) fn begin_preparing_file(&self, config: &StoreConfig) -> Option<usize> {
         let slot = self.file_count();
         let mut state = self.state.borrow_mut();
         if state.is_preparing_file || slot >= self.files_max(config) {
@@ -460,7 +460,7 @@ impl Journal {
     }
 
     /// Finishes creating or erasing a file, and adds it to the free files. `None` means that the attempt failed.
-    pub(crate) fn end_file(&self, created: Option<JournalFile>) {
+    pub(crate) fn finish_preparing_file(&self, created: Option<JournalFile>) {
         let mut state = self.state.borrow_mut();
         state.is_preparing_file = false;
         state.free.extend(created);

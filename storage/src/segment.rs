@@ -252,7 +252,7 @@ impl OpenSegment {
     /// Does the first half of a [`sync`](Self::sync): writes the side file. The caller then syncs the whole file
     /// system, and the segment counts as synced already. Returns the data file, or `None` if nothing was written since
     /// the last sync.
-    pub(crate) async fn sync_with_file_system(&self) -> Result<Option<File>, StorageError> {
+    pub(crate) async fn prepare_syncfs(&self) -> Result<Option<File>, StorageError> {
         if !self.dirty.replace(false) {
             return Ok(None);
         }
@@ -266,8 +266,8 @@ impl OpenSegment {
     }
 
     /// Marks the segment as dirty again, because the sync of the file system after
-    /// [`sync_with_file_system`](Self::sync_with_file_system) has failed.
-    pub(crate) fn not_synced(&self) {
+    /// [`prepare_syncfs`](Self::prepare_syncfs) has failed.
+    pub(crate) fn mark_dirty(&self) {
         self.dirty.set(true);
     }
 

@@ -237,7 +237,7 @@ impl<'a> Cleaner<'a> {
         if now < self.slice_ends {
             return Ok(());
         }
-        if core.background.is_tail_busy() {
+        if core.background.has_recent_appends() {
             let worked = (SLICE + (now - self.slice_ends)).min(WORKED_MAX);
             core.background.pause(worked, self.dirty_bytes).await;
         } else {

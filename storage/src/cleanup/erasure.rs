@@ -44,7 +44,7 @@ pub(crate) async fn erase_journal(core: &Rc<Core>) -> Result<bool, StorageError>
 /// Fills a free file with zeros, and returns it to the journal.
 async fn erase_file(core: &Rc<Core>, taken: JournalFile) -> Result<(), StorageError> {
     let filled = fill_with_zeros(core, &taken.file, &taken.path, taken.written_bytes).await;
-    core.journal.end_file(Some(if filled.is_ok() {
+    core.journal.finish_preparing_file(Some(if filled.is_ok() {
         JournalFile::blank(taken.path, taken.file, taken.bytes)
     } else {
         taken
@@ -52,5 +52,5 @@ async fn erase_file(core: &Rc<Core>, taken: JournalFile) -> Result<(), StorageEr
     core.admit();
     core.prepare_file_if_needed();
     core.journal.recycle_work.notify_all();
-    core.settled(filled)
+    core.handle_io_result(filled)
 }

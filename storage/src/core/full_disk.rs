@@ -124,7 +124,7 @@ impl Core {
             // The least size, without the surplus for later appends.
             grown = self.space.reserve.grow_to(self.least_demand().bytes(&self.config)).await;
         }
-        self.settled(grown)?;
+        self.handle_io_result(grown)?;
         self.admit();
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Core {
 
 /// Keeps the reserve as large as it must be, and ends the state of a full disk. Runs until the store stops.
 pub(crate) async fn space_watch(core: Rc<Core>) {
-    if let Err(error) = core.settled(core.space.reserve.take_back().await) {
+    if let Err(error) = core.handle_io_result(core.space.reserve.take_back().await) {
         tracing::debug!(shard = core.shard_index, %error, "cannot reclaim the reserved disk space");
     }
     while core.lifecycle.is_running() {

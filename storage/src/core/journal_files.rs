@@ -16,7 +16,7 @@ use crate::zeros::{ZEROS_BYTES_MAX, write_zeros};
 
 /// Size of the writes that fill a new file with zeros while somebody appends. Commits wait until the disk has stored
 /// the zeros that were written before them.
-const ZEROS_BESIDE_TAIL_BYTES_MAX: usize = 128 * 1024;
+const ZEROS_BESIDE_APPENDS_BYTES_MAX: usize = 128 * 1024;
 
 impl Core {
     /// Creates the next journal file in the background, within the budget, if the journal has little capacity or none
@@ -36,7 +36,7 @@ impl Core {
         if is_enough {
             return;
         }
-        let Some(slot) = self.journal.begin_file(&self.config) else { return };
+        let Some(slot) = self.journal.begin_preparing_file(&self.config) else { return };
         let core = self.clone();
         self.shard.spawn(async move {
             let bytes = match is_spare {
@@ -49,7 +49,7 @@ impl Core {
                     if is_spare {
                         core.space.note_spare_file();
                     }
-                    core.journal.end_file(Some(file));
+                    core.journal.finish_preparing_file(Some(file));
                     core.admit();
                     // Tasks that still wait may need another file. If this was the last one, they need recycling.
                     core.prepare_file_if_needed();
@@ -62,7 +62,7 @@ impl Core {
                     if is_spare {
                         core.shard.sleep(RETRY_AFTER).await;
                     }
-                    core.journal.end_file(None);
+                    core.journal.finish_preparing_file(None);
                     core.journal.recycle_work.notify_all();
                     if is_spare {
                         core.prepare_file_if_needed();
@@ -76,7 +76,7 @@ impl Core {
     /// Returns how long to pause after a write into a new journal file. The less capacity the journal has for
     /// producers, the shorter the pause.
     fn pause_of_growth(&self, worked: Duration) -> Duration {
-        if !self.background.is_tail_busy() || self.lacks_journal_capacity() {
+        if !self.background.has_recent_appends() || self.lacks_journal_capacity() {
             return Duration::ZERO;
         }
         let capacity = self.journal.capacity_bytes(&self.config).saturating_sub(self.carry_reserve_bytes());
@@ -125,7 +125,7 @@ pub(crate) async fn fill_with_zeros(core: &Core, file: &File, path: &Path, bytes
             core.shard.sleep(core.pause_of_growth(core.shard.now() - begun)).await;
         }
         begun = Some(core.shard.now());
-        if core.background.is_tail_busy() { ZEROS_BESIDE_TAIL_BYTES_MAX } else { ZEROS_BYTES_MAX }
+        if core.background.has_recent_appends() { ZEROS_BESIDE_APPENDS_BYTES_MAX } else { ZEROS_BYTES_MAX }
     };
     write_zeros(file, 0, bytes, pace).await.during("fill journal file", path)?;
     file.sync_all().await.during("sync new journal file", path)

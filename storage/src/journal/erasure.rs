@@ -50,8 +50,8 @@ impl Journal {
         if current.journal_file.must_be_erased && !next.must_be_erased { Some(current.bytes_left()) } else { None }
     }
 
-    /// Takes a marked file that is free. It counts as being created until [`Self::end_file`] returns it. `can_spare` is
-    /// as in [`Self::end_marked_current`].
+    /// Takes a marked file that is free. It counts as being created until [`Self::finish_preparing_file`] returns it.
+    /// `can_spare` is as in [`Self::end_marked_current`].
     pub(crate) fn take_marked_free(
         &self,
         config: &StoreConfig,

@@ -34,7 +34,7 @@ const AHEAD_BYTES_MAX: usize = 2 * EXTENT_BYTES_MAX;
 /// Bytes that one fetch returns for a partition, unless one batch is larger.
 const FETCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The same for a resident extent while somebody appends. Larger copies would hold up the clients at the tail.
-const RESIDENT_BESIDE_TAIL_BYTES_MAX: usize = 1024 * 1024;
+const RESIDENT_BESIDE_APPENDS_BYTES_MAX: usize = 1024 * 1024;
 /// Size of the resident extent that consecutive small fetches share. A checksum covers up to 64 KiB, so on its own a
 /// fetch of 16 KiB would copy and check about nine times the bytes that it returns.
 const WIDE_EXTENT_BYTES: usize = 256 * 1024;
@@ -183,7 +183,8 @@ impl<'a> Reader<'a> {
     /// Returns the extent for this fetch, if the page cache probably has it.
     fn resident_extent(&self) -> Option<Range<u64>> {
         let request = &self.plan.request;
-        let most = if self.core.background.is_tail_busy() { RESIDENT_BESIDE_TAIL_BYTES_MAX } else { FETCH_BYTES_MAX };
+        let most =
+            if self.core.background.has_recent_appends() { RESIDENT_BESIDE_APPENDS_BYTES_MAX } else { FETCH_BYTES_MAX };
         let range = self.extent(self.start, request.bytes_max.min(most), request.valid)?;
         let fits = range.end - range.start <= FETCH_BYTES_MAX as u64 && self.may_fit(&range, 0, request.bytes_max);
         (fits && self.segment.was_fetched(&range)).then_some(range)

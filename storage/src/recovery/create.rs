@@ -58,7 +58,7 @@ pub(crate) async fn create(
         Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
         None => overlap::measure(shard, &first).await?,
     };
-    core.journal.end_file(Some(first));
+    core.journal.finish_preparing_file(Some(first));
 
     shard.spawn(commit_loop(core.clone(), commits_in_flight_max));
     for rank in 0..WRITE_BACK_TASKS {

@@ -151,7 +151,8 @@ impl<'a> Replay<'a> {
         let payload = self.sets.resolve(&mut header, payload);
 
         // Skip the entries of a copy that was dropped (row b), and start afresh when a newer copy appears (row l).
-        if !self.assignment_epochs.admit(&header) || is_dropped(id, self.live, self.assigned) {
+        let is_current_copy = self.assignment_epochs.advance_past(&header);
+        if !is_current_copy || is_dropped(id, self.live, self.assigned) {
             return Ok(());
         }
         let assignment_epoch = self.assignment_epochs.of(id);

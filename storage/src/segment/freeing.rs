@@ -21,13 +21,13 @@ pub(crate) struct DeletedSegment {
     pub(crate) bytes: u64,
     /// Set if the segment was open. Fetches may still read it.
     pub(crate) open: Option<Rc<OpenSegment>>,
-    /// From [`FreeQueue::count_descriptor`].
-    pub(crate) _counted: Rc<()>,
+    /// From [`FreeQueue::track_descriptor`].
+    pub(crate) _descriptor_guard: Rc<()>,
 }
 
 impl DeletedSegment {
     /// Returns whether a fetch still reads the segment.
-    pub(crate) fn is_read(&self) -> bool {
+    pub(crate) fn has_readers(&self) -> bool {
         self.open.as_ref().is_some_and(|segment| Rc::strong_count(segment) > 1)
     }
 }
@@ -45,7 +45,7 @@ pub(crate) struct FreeQueue {
 
 impl FreeQueue {
     /// Counts the open file of a deleted segment until the returned value is dropped.
-    pub(crate) fn count_descriptor(&self) -> Rc<()> {
+    pub(crate) fn track_descriptor(&self) -> Rc<()> {
         Rc::clone(&self.descriptors)
     }
 

@@ -241,10 +241,10 @@ fn the_tail_is_busy_while_a_commit_is_in_flight_however_old_the_last_one_is() {
         let Core { shard, background, .. } = &*store.0;
         for bytes in [100, 1_000_000] {
             shard.sleep(Duration::from_secs(1)).await;
-            assert!(!background.is_tail_busy());
+            assert!(!background.has_recent_appends());
             let ack = append(store, bytes).await;
             shard.sleep(Duration::from_micros(1)).await;
-            assert!(background.is_tail_busy(), "{bytes} bytes");
+            assert!(background.has_recent_appends(), "{bytes} bytes");
             ack.await.expect("durable");
         }
     });

@@ -21,7 +21,7 @@ const SLICE_BYTES: usize = 1024 * 1024;
 pub(crate) async fn write_checkpoint(core: &Rc<Core>, released_file: u64) -> Result<(), StorageError> {
     let _one_at_a_time = core.journal.checkpoint_turn().await;
     core.lifecycle.check_poison()?;
-    core.settled(core.with_space(async || checkpoint_after(core, released_file).await).await)
+    core.handle_io_result(core.with_space(async || checkpoint_after(core, released_file).await).await)
 }
 
 /// Rewrites both slots and truncates them, because an older and longer checkpoint may have left records there, as part

@@ -136,7 +136,7 @@ async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), St
         (segment.id(partition.id), from - segment.start, partition.tail.slices(from, to))
     };
 
-    core.settled(write_synced(core, id, position, parts).await)?;
+    core.handle_io_result(write_synced(core, id, position, parts).await)?;
     core.metrics.count(|stats| {
         stats.payload_bytes += direct.bytes() as u64;
         stats.direct_write_bytes += direct.bytes() as u64;
@@ -150,7 +150,7 @@ async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<Rep
     let location = batches.location();
     let (blocks, references) = batches.split(core).await;
     let segment = location.segment(core.partitions.find(location.partition)?.borrow().assignment_epoch.arrival());
-    core.settled(write_synced(core, segment, location.inner().start, blocks).await)?;
+    core.handle_io_result(write_synced(core, segment, location.inner().start, blocks).await)?;
 
     let partition = location.partition.0;
     match references.len() {

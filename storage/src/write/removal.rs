@@ -97,7 +97,7 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> 
     // segment can get the same name.
     let is_expired = core.partitions.find(id.partition).is_ok_and(|handle| id.base < handle.borrow().log_start);
     let bytes = core.segments.spares.bytes() + deleted.bytes;
-    if !is_expired || deleted.is_read() || bytes > SPARE_BYTES_MAX || !wants_spares(core, id.partition) {
+    if !is_expired || deleted.has_readers() || bytes > SPARE_BYTES_MAX || !wants_spares(core, id.partition) {
         return false;
     }
     let fs = core.shard.fs();
@@ -128,7 +128,12 @@ pub(crate) async fn remove_spares(core: &Core) {
         if let Ok(file) = fs.open(&path, OpenMode::ReadWrite).await
             && fs.remove_file(&path).await.is_ok()
         {
-            core.freeing.add(DeletedSegment { file, bytes, open: None, _counted: core.freeing.count_descriptor() });
+            core.freeing.add(DeletedSegment {
+                file,
+                bytes,
+                open: None,
+                _descriptor_guard: core.freeing.track_descriptor(),
+            });
         }
     }
 }
@@ -169,7 +174,7 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     if core.freeing.descriptor_count() >= (core.segments.open_max() / 8).max(DELETED_OPEN_MIN) {
         return None;
     }
-    let counted = core.freeing.count_descriptor();
+    let descriptor_guard = core.freeing.track_descriptor();
     let file = match &open {
         Some(segment) => segment.data.clone(),
         None => {
@@ -178,7 +183,7 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
         }
     };
     let bytes = file.len().await.ok()?;
-    Some(DeletedSegment { file, bytes, open, _counted: counted })
+    Some(DeletedSegment { file, bytes, open, _descriptor_guard: descriptor_guard })
 }
 
 /// Frees the blocks of deleted segments in small steps, so that commits don't stall behind the file system. Runs until
@@ -193,7 +198,7 @@ pub(crate) async fn freer(core: Rc<Core>) {
                 core.shard.sleep(LOOK_PAUSE).await
             }
             None => core.freeing.work.notified().await,
-            Some(deleted) if deleted.is_read() => {
+            Some(deleted) if deleted.has_readers() => {
                 core.freeing.put_back(deleted);
                 core.shard.sleep(LOOK_PAUSE).await;
             }
@@ -215,15 +220,15 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
         // Take an urgent turn, because truncating uses no bandwidth, and producers may be waiting for the space.
         let turn = core.background.urgent_turn().await;
         let begun = core.shard.now();
-        let is_beside_tail = turn.is_beside_tail();
-        let step = left.min(steps.next(is_beside_tail));
+        let is_beside_appends = turn.is_beside_appends();
+        let step = left.min(steps.next(is_beside_appends));
         if deleted.file.truncate(left - step).await.is_err() {
             break;
         }
         drop(turn);
         left -= step;
         core.freeing.note_freed(step);
-        if is_beside_tail && !is_short {
+        if is_beside_appends && !is_short {
             core.background.pause(core.shard.now() - begun, core.freeing.bytes()).await;
         }
     }
@@ -239,7 +244,7 @@ pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
     while segment.surplus() > 0 && core.lifecycle.is_running() {
         let turn = core.background.urgent_turn().await;
         let begun = core.shard.now();
-        let step = steps.next(turn.is_beside_tail());
+        let step = steps.next(turn.is_beside_appends());
         if segment.trim(step).await.is_err() {
             return;
         }
@@ -256,8 +261,8 @@ struct StepSizes {
 }
 
 impl StepSizes {
-    fn next(&mut self, is_beside_tail: bool) -> u64 {
-        let bytes_max = if is_beside_tail { STEP_BYTES } else { QUIET_STEP_BYTES };
+    fn next(&mut self, is_beside_appends: bool) -> u64 {
+        let bytes_max = if is_beside_appends { STEP_BYTES } else { QUIET_STEP_BYTES };
         self.last_bytes = (2 * self.last_bytes).clamp(STEP_BYTES, bytes_max);
         self.last_bytes
     }

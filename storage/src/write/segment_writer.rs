@@ -15,12 +15,12 @@ use crate::state::block_checksums;
 use crate::state::partition::{BatchRef, Slices, align_up};
 
 /// Size of a write while producers are active. It is small because the next commit's fsync flushes these bytes too.
-const BESIDE_TAIL_BYTES: usize = 64 * 1024;
+const BESIDE_APPENDS_BYTES: usize = 64 * 1024;
 
 /// A buffered writer for the new segment of a compaction or a repair.
 pub(crate) struct SegmentWriter {
     core: Rc<Core>,
-    open: OpenSegment,
+    segment: OpenSegment,
     /// Bytes that the whole run has to rewrite.
     backlog_bytes: u64,
     /// Bytes in the file.
@@ -42,11 +42,11 @@ pub(crate) struct WrittenSegment {
 }
 
 impl SegmentWriter {
-    pub(crate) fn new(core: Rc<Core>, open: OpenSegment, backlog_bytes: u64) -> Self {
-        let end_offset = open.id.base;
+    pub(crate) fn new(core: Rc<Core>, segment: OpenSegment, backlog_bytes: u64) -> Self {
+        let end_offset = segment.id.base;
         Self {
             core,
-            open,
+            segment,
             backlog_bytes,
             written: 0,
             chunk: TailChunk::with_capacity(SEGMENT_WRITE_BYTES_MAX),
@@ -66,7 +66,7 @@ impl SegmentWriter {
             self.chunk.append(now);
             bytes = later;
             if self.chunk.remaining() == 0 {
-                self.write().await?;
+                self.write_chunk().await?;
             }
         }
         Ok(())
@@ -78,21 +78,24 @@ impl SegmentWriter {
     }
 
     /// Writes the buffered chunk as background work. The next chunk is smaller if producers are active.
-    async fn write(&mut self) -> Result<(), StorageError> {
-        if self.core.background.is_tail_busy() {
+    async fn write_chunk(&mut self) -> Result<(), StorageError> {
+        if self.core.background.has_recent_appends() {
             // A read and a write do not fit into one gap between commits.
             self.core.background.pause(Duration::ZERO, self.backlog_bytes).await;
         }
         let turn = self.core.background.turn().await;
-        let next =
-            TailChunk::with_capacity(if turn.is_beside_tail() { BESIDE_TAIL_BYTES } else { SEGMENT_WRITE_BYTES_MAX });
+        let next = TailChunk::with_capacity(if turn.is_beside_appends() {
+            BESIDE_APPENDS_BYTES
+        } else {
+            SEGMENT_WRITE_BYTES_MAX
+        });
         let chunk = std::mem::replace(&mut self.chunk, next);
 
         let piece = chunk.slice(0..chunk.len());
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
-        self.open.write_blocks(self.written, parts, Growth::Steps).await?;
-        self.open.note_blocks(self.written, &checksums, 0, &self.batches);
+        self.segment.write_blocks(self.written, parts, Growth::Steps).await?;
+        self.segment.note_blocks(self.written, &checksums, 0, &self.batches);
 
         self.core.background.spend(chunk.len() as u64);
         self.written += chunk.len() as u64;
@@ -105,11 +108,11 @@ impl SegmentWriter {
         let bytes = self.bytes();
         if !self.chunk.is_empty() {
             self.chunk.append(&[0; BLOCK][..(align_up(bytes) - bytes) as usize]);
-            self.write().await?;
+            self.write_chunk().await?;
         }
         // The file has grown in steps.
-        self.open.data.truncate(self.written).await.during("trim segment", &self.open.path)?;
-        self.open.sync().await?;
+        self.segment.data.truncate(self.written).await.during("trim segment", &self.segment.path)?;
+        self.segment.sync().await?;
         Ok(WrittenSegment { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
     }
 }

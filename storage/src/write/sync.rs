@@ -59,7 +59,7 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
 
     let dirty = core.segments.dirty(|id| targets.contains_key(&id));
     let limit = if core.permits.has_waiting() { SYNCS_IN_FLIGHT_PRESSED } else { SYNCS_IN_FLIGHT };
-    core.settled(sync_all_of(core, dirty, limit).await)?;
+    core.handle_io_result(sync_all_of(core, dirty, limit).await)?;
 
     for (handle, written) in targets.into_values() {
         let mut partition = handle.borrow_mut();
@@ -104,7 +104,7 @@ async fn sync_together(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>) -> Result<(
     if result.is_err() {
         // Nothing is known to be durable, so the next sync must cover everything again.
         core.segments.put_unsynced_directories(directories);
-        segments.iter().for_each(|segment| segment.not_synced());
+        segments.iter().for_each(|segment| segment.mark_dirty());
     }
     result
 }
@@ -121,7 +121,7 @@ async fn sync_file_system(
     for_each_limited(core, dirty, SIDES_IN_FLIGHT, move |core, segment: Rc<OpenSegment>| {
         let written = written.clone();
         async move {
-            if let Some(file) = core.with_space(async || segment.sync_with_file_system().await).await? {
+            if let Some(file) = core.with_space(async || segment.prepare_syncfs().await).await? {
                 *written.borrow_mut() = Some(file);
             }
             Ok(())
@@ -153,7 +153,7 @@ pub(crate) async fn free_slot_for_segment(core: &Rc<Core>) -> Result<(), Storage
     core.lifecycle.check_poison()?;
     // Check again, because the task that had the turn before us may have freed a slot.
     let crowding = core.segments.crowding_out();
-    core.settled(sync_all_of(core, crowding, SYNCS_IN_FLIGHT_PRESSED).await)?;
+    core.handle_io_result(sync_all_of(core, crowding, SYNCS_IN_FLIGHT_PRESSED).await)?;
     core.segments.shrink();
     Ok(())
 }

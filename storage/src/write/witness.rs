@@ -73,7 +73,7 @@ pub(crate) async fn write_witness(core: &Core, is_closed: bool) -> Result<(), St
         written.during("write witness", &path_of(core))
     };
     // Even an overwrite needs free space if the file shares its blocks with a copy-on-write clone.
-    core.settled(core.with_space(write).await)?;
+    core.handle_io_result(core.with_space(write).await)?;
     core.witness.written.replace(witness);
     Ok(())
 }

@@ -147,7 +147,7 @@ async fn pause(core: &Core) {
 /// Returns whether producers are active and nobody is waiting for write-backs, so that those can be spread out.
 fn may_spread(core: &Core) -> bool {
     let is_awaited = is_pressed(core) || core.space.is_full() || core.journal.has_full_file_to_erase();
-    !is_awaited && core.lifecycle.is_running() && core.background.is_tail_busy()
+    !is_awaited && core.lifecycle.is_running() && core.background.has_recent_appends()
 }
 
 /// Returns whether the journal or the dirty budget is half full, or producers are waiting for space.
@@ -177,7 +177,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
         };
 
         free_slot_for_segment(core).await?;
-        let segment = core.settled(core.open_segment(id).await)?;
+        let segment = core.handle_io_result(core.open_segment(id).await)?;
         let bytes = piece.end - written_before;
 
         // A piece has no parts if a direct write has already put its blocks into the segment.
@@ -189,7 +189,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
             core.write_back.note_write(core.shard.now(), bytes);
             let takes_turn = timing != Timing::AtOnce && tasks_allowed(core) == 1;
             let _turn = if takes_turn { Some(core.background.urgent_turn().await) } else { None };
-            core.settled(core.with_space(write).await)?;
+            core.handle_io_result(core.with_space(write).await)?;
             core.background.spend_urgently(bytes);
             core.metrics.count(|stats| stats.segment_bytes += bytes);
         }

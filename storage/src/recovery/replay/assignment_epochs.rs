@@ -51,7 +51,7 @@ impl AssignmentEpochs {
 
     /// Advances past an entry, and returns whether it belongs to the partition's current copy. Call it once for each
     /// partition entry, in journal order.
-    pub(super) fn admit(&mut self, header: &EntryHeader) -> bool {
+    pub(super) fn advance_past(&mut self, header: &EntryHeader) -> bool {
         if let Some(count) = self.drops_ahead.get_mut(&header.partition)
             && *count > 0
         {
