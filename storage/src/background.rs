@@ -1,7 +1,7 @@
 //! The queue for disk operations that can wait: writes from memory into segments, reads for consumers that are behind,
 //! compaction, scrubbing, and the freeing of deleted files. Lives on the owner shard.
 //!
-//! Producers and the consumers of the tail have priority. Commits queue behind other operations in the disk, so while
+//! Producers and caught-up consumers have priority. Commits queue behind other operations in the disk, so while
 //! somebody appends, only one operation of this queue is in flight. Writes into segments leave the queue when the
 //! journal fills up (`write/write_back.rs`). Compaction and freeing also pause, in proportion to the time that their
 //! work took. So they get a share of the disk's time, and not a fixed number of bytes a second, which would be wrong
@@ -22,9 +22,9 @@ use ouzel_runtime::{Instant, Shard, timeout_at};
 
 /// Operations in flight while nobody appends.
 const TURNS: usize = 4;
-/// The tail counts as quiet if no entry was written or synced for this long, and no commit is in flight.
+/// Appends count as recent for this long after an entry was written or synced.
 const APPENDS_QUIET: Duration = Duration::from_millis(100);
-/// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of the tail 1.7 to 2.4 times
+/// Largest operation while somebody appends, in bytes. Two reads of 256 KiB make the p99 of appends 1.7 to 2.4 times
 /// as long as it is without them. One read of 128 KiB does not change it.
 const BESIDE_APPENDS_BYTES_MAX: usize = 128 * 1024;
 
@@ -35,7 +35,7 @@ const URGENT_DEBT_MAX: Duration = Duration::from_millis(100);
 /// An operation may start this much ahead of the budget, so that its duration does not count as well as its bytes.
 const CREDIT_MAX: Duration = Duration::from_millis(10);
 
-/// The longest pause after work beside the tail, as a multiple of the duration of that work.
+/// The longest pause after work that ran beside appends, as a multiple of the duration of that work.
 const PAUSE_FACTOR: f64 = 4.0;
 /// Bytes to be compacted or freed at which there is no pause any more. Otherwise this work would never catch up with
 /// busy producers.
@@ -50,7 +50,7 @@ const TRICKLE_COMMIT_BYTES_MAX: usize = TRICKLE_WRITE_BYTES / 4;
 /// Small commits after which the journal trickles.
 const TRICKLE_COMMITS_MIN: u32 = 8;
 
-/// A read beside the tail has *stalled* if it took this long, and [`STALL_FACTOR`] times as long as a fast one.
+/// A read beside appends has *stalled* if it took this long, and [`STALL_FACTOR`] times as long as a fast one.
 const STALL_MIN: Duration = Duration::from_millis(5);
 const STALL_FACTOR: u32 = 20;
 /// The pause after a read, as a multiple of a fast read: its rise with each stall, and its limit.
@@ -61,8 +61,8 @@ const BACKOFF_DECAY: Duration = Duration::from_secs(20);
 /// The shortest time that counts as a fast read. A read from the page cache takes less, and would undo the pause.
 const FAST_MIN: Duration = Duration::from_micros(200);
 
-/// The pace of consumers' reads beside the tail. A disk or a host with a quota stops all operations once the quota is
-/// used up, commits too. So reads back off after a stall, and only then.
+/// The pace of consumers' reads while somebody appends. A disk or a host with a quota stops all operations once the
+/// quota is used up, commits too. So reads back off after a stall, and only then.
 #[derive(Clone, Copy)]
 struct Backoff {
     /// The shortest read of late.
@@ -105,18 +105,20 @@ impl BackgroundTurn {
         if self.is_beside_appends { most.min(BESIDE_APPENDS_BYTES_MAX) } else { most }
     }
 
-    /// Returns whether somebody appended when the turn began.
+    /// Returns whether there were recent appends when the turn began.
     pub(crate) fn is_beside_appends(&self) -> bool {
         self.is_beside_appends
     }
 }
 
+/// Schedules deferrable disk operations so that they don't delay commits. An operation takes a *turn*, and may also
+/// have to wait for the *budget*, an optional limit on bytes per second. A *gap* is idle time between two commits.
 pub(crate) struct BackgroundQueue {
     shard: Shard,
     turns: Semaphore,
     /// Time at which entries were last written or synced.
     committed_at: Cell<Option<Instant>>,
-    /// Set while the commit loop writes or syncs entries. A commit that the disk holds up must not make the tail seem
+    /// Set while the commit loop writes or syncs entries. A commit that the disk holds up must not make the shard seem
     /// quiet: the large operations of a quiet time would hold up the next commit too.
     is_committing: Cell<bool>,
     /// Number of recent small commits. A large one halves it.
@@ -131,7 +133,7 @@ pub(crate) struct BackgroundQueue {
     /// Held by the operation that is next to use the budget, until it has ended and its bytes are known.
     budget: Semaphore,
     backoff: Cell<Backoff>,
-    /// Held by the next read of a consumer beside the tail.
+    /// Held by the next read of a consumer while somebody appends.
     reading: Semaphore,
 }
 
@@ -160,7 +162,7 @@ impl BackgroundQueue {
         }
     }
 
-    /// Notes that a commit of this size has completed an entry.
+    /// Notes that a commit of this size has completed an entry, for `has_recent_appends` and `is_trickling`.
     pub(crate) fn note_commit(&self, now: Instant, bytes: usize) {
         let count =
             if bytes <= TRICKLE_COMMIT_BYTES_MAX { self.small_commits.get() + 1 } else { self.small_commits.get() / 2 };
@@ -168,13 +170,15 @@ impl BackgroundQueue {
         self.committed_at.set(Some(now));
     }
 
-    /// Notes that a commit is durable and no other one is queued.
+    /// Notes that a commit is durable and no urgent entry is queued, and wakes one task that waits for such a gap.
     pub(crate) fn note_gap(&self, now: Instant) {
         self.gap_at.set(Some(now));
         self.gap.notify_one();
     }
 
-    /// Pauses after work beside the tail. `backlog_bytes` are still to be compacted or freed.
+    /// Sleeps for a multiple of `worked`, which shrinks to zero as the `backlog_bytes` to be compacted or freed grow.
+    /// If the backlog is small and commits currently leave gaps, then also waits briefly for the next gap, even if
+    /// `worked` is zero.
     pub(crate) async fn pause(&self, worked: Duration, backlog_bytes: u64) {
         self.shard.sleep(pause_after(worked, backlog_bytes, BACKLOG_BYTES_MAX)).await;
         if backlog_bytes < BACKLOG_BYTES_MAX / 2 && self.has_gaps() {
@@ -182,6 +186,7 @@ impl BackgroundQueue {
         }
     }
 
+    /// Returns whether a gap between commits began within the last `GAP_WAIT_MAX`.
     fn has_gaps(&self) -> bool {
         self.gap_at.get().is_some_and(|at| self.shard.now() <= at + GAP_WAIT_MAX)
     }
@@ -191,7 +196,7 @@ impl BackgroundQueue {
         self.small_commits.get() >= TRICKLE_COMMITS_MIN && self.has_gaps()
     }
 
-    /// Waits for the start of a gap, but not for long.
+    /// Waits for the next gap between commits to begin, for at most `GAP_WAIT_MAX`, and then yields once.
     pub(crate) async fn next_gap(&self) {
         let now = self.shard.now();
         let next = || timeout_at(&self.shard, now + GAP_WAIT_MAX, self.gap.notified());
@@ -201,7 +206,7 @@ impl BackgroundQueue {
         self.shard.yield_now().await;
     }
 
-    /// Returns whether somebody appends.
+    /// Returns whether a commit is in flight, or one was within the last `APPENDS_QUIET`. Any kind of entry counts.
     pub(crate) fn has_recent_appends(&self) -> bool {
         self.is_committing.get() || self.committed_at.get().is_some_and(|at| self.shard.now() <= at + APPENDS_QUIET)
     }
@@ -232,7 +237,8 @@ impl BackgroundQueue {
         output
     }
 
-    /// Waits for the budget and for a turn. A task with a turn must not wait for another one.
+    /// Waits for the budget, if there is one, and then for a turn. The caller reports its bytes with `spend`. A task
+    /// with a turn must not wait for another one.
     pub(crate) async fn turn(&self) -> BackgroundTurn {
         let mut budget = None;
         if self.bytes_per_second_max.is_some() {
@@ -245,18 +251,19 @@ impl BackgroundQueue {
         BackgroundTurn { _budget: budget, ..self.urgent_turn().await }
     }
 
-    /// Waits for a turn, but not for the budget.
+    /// Waits for a turn, but not for the budget. It doesn't jump the queue. With recent appends, a turn excludes all
+    /// others, while several can otherwise run concurrently.
     pub(crate) async fn urgent_turn(&self) -> BackgroundTurn {
         let permit = self.turns.acquire(if self.has_recent_appends() { TURNS } else { 1 }).await;
         BackgroundTurn { _permit: permit, _budget: None, is_beside_appends: self.has_recent_appends() }
     }
 
-    /// Takes transferred bytes from the budget.
+    /// Charges transferred bytes to the budget, if there is one, which delays later calls of `turn`. Never waits.
     pub(crate) fn spend(&self, bytes: u64) {
         self.spend_within(bytes, DEBT_MAX);
     }
 
-    /// Takes the bytes of a write into a segment from the budget.
+    /// Charges a write-back's bytes like `spend`, but delays later turns by at most `URGENT_DEBT_MAX`.
     pub(crate) fn spend_urgently(&self, bytes: u64) {
         self.spend_within(bytes, URGENT_DEBT_MAX);
     }

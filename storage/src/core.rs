@@ -124,7 +124,8 @@ impl Core {
         }
     }
 
-    /// Changes a partition, and updates the budgets by the difference in its sizes.
+    /// Runs `change` on a partition, and updates the shard's memory and dirty totals by the difference in its sizes. If
+    /// dirty bytes have shrunk, also grants the permits that fit now.
     pub(crate) fn change<T>(&self, partition: &mut Partition, change: impl FnOnce(&mut Partition) -> T) -> T {
         let before = Sizes::of(partition);
         let changed = change(partition);
@@ -133,8 +134,9 @@ impl Core {
         changed
     }
 
-    /// Changes the producers of a partition, as [`Self::change`] does. If the aborted indexes of the shard have as many
-    /// entries as it may remember producers, a list that grows forgets its oldest one.
+    /// Changes a partition's producer state like [`Self::change`], and updates its place in the eviction order. If that
+    /// grows the shard's aborted indexes beyond `producers_max` entries, drops this partition's oldest one, unless it
+    /// has only a few.
     pub(crate) fn change_producers<T>(
         &self,
         partition: &mut Partition,
@@ -172,9 +174,10 @@ impl Core {
         }
     }
 
-    /// Returns a segment, and opens it if necessary. It is opened with all bytes that its file holds now, because other
-    /// tasks will use the same open segment. The plan of the caller may be older and know fewer bytes. Fails with
-    /// [`StorageError::UnknownPartition`] if the segment is gone.
+    /// Returns a segment, opening or creating it if necessary, with the reserve's help on a full disk. It is opened
+    /// with all bytes that are written now, even if the caller knows of fewer, because other tasks will share it.
+    /// Reports any flaw in its files as suspected damage. Fails with [`StorageError::UnknownPartition`] if the segment
+    /// is gone.
     pub(crate) async fn open_segment(&self, id: SegmentId) -> Result<Rc<OpenSegment>, StorageError> {
         let extent = || {
             let handle = self.partitions.find(id.partition)?;
@@ -194,7 +197,7 @@ impl Core {
         Ok(segment)
     }
 
-    /// Waits until entries of the journal are durable.
+    /// Waits until the journal entries behind `waits` are durable. Fails if the log is poisoned or closed first.
     pub(crate) async fn all_durable(&self, waits: Vec<oneshot::Receiver<()>>) -> Result<(), StorageError> {
         for wait in waits {
             wait.await.map_err(|_| self.lifecycle.poisoned().unwrap_or(StorageError::Closing))?;
@@ -202,7 +205,8 @@ impl Core {
         Ok(())
     }
 
-    /// Runs work that must not be cancelled in a task of its own, and waits for it. Cancel-safe.
+    /// Spawns `work` as a task of its own and waits for its result, so that it finishes even if the caller is
+    /// cancelled.
     pub(crate) async fn to_the_end<F: Future<Output = Result<(), StorageError>> + 'static>(
         self: &Rc<Self>,
         work: impl FnOnce(Rc<Self>) -> F,
@@ -227,8 +231,8 @@ impl Core {
         }
     }
 
-    /// Handles the result of a write or sync outside of the journal. A full disk is noted. A failed read is left to the
-    /// caller. Any other I/O error poisons the log.
+    /// Passes on the result of a write or sync outside of the journal, after acting on its error: marks the disk as
+    /// full if space ran out, and poisons the log after any other I/O error, except a failed open or read.
     pub(crate) fn handle_io_result<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result {
             if error.is_disk_full() {
@@ -241,9 +245,9 @@ impl Core {
         result
     }
 
-    /// Handles a failure of background work. Waits a while after a full disk or a failed read, so that the caller can
-    /// retry. Any other failure, and a read that keeps failing, poisons the log, because journal files could never be
-    /// released.
+    /// Handles a failure of background work. After a full disk, which it notes, or a failed read, sleeps for a while so
+    /// that the caller can retry. Any other failure, and a read that keeps failing, poisons the log, because journal
+    /// files could never be released.
     pub(crate) async fn background_failed(&self, error: StorageError) {
         if error.is_disk_full() {
             self.set_disk_full(true);
@@ -271,7 +275,7 @@ impl Core {
         }
     }
 
-    /// Ends the lifecycle of the store after its commit loop.
+    /// Marks the store as ended once its commit loop has stopped: drops the queued entries, and wakes every task.
     pub(crate) fn end(&self) {
         self.lifecycle.enter(Stage::Ended);
         self.journal.drop_queued();
@@ -283,8 +287,8 @@ impl Core {
         self.partitions.sizes().dirty_bytes as f64 / self.config.dirty_bytes_max as f64
     }
 
-    /// Wakes the write-back tasks if there is memory pressure, and the recycler if journal files should be released.
-    /// Called after each sync of the journal.
+    /// Queues the largest partitions for write-back if the dirty budget is over half full or a producer is waiting, and
+    /// wakes the recycler if journal files should be released. Writes nothing itself.
     pub(crate) fn write_back_if_ready(&self) {
         if self.dirty_share() > DIRTY_SHARE_RELAXED || self.permits.batches.has_waiting() {
             self.queue_biggest();
@@ -301,8 +305,9 @@ impl Core {
         self.write_back.queue_biggest(&self.partitions, wanted);
     }
 
-    /// Evicts clean chunks and extents while they take too much memory. Those that responses still hold count too, so
-    /// the caches shrink for them.
+    /// Evicts synced chunks and cached reads while they take too much memory. Those that responses still hold count
+    /// too, so the caches shrink for them. Does no I/O, but wakes the reclaimer if write-back or padding must free
+    /// more.
     pub(crate) fn evict(&self) {
         if self.has_remainder_excess() {
             self.cache.work.notify_all();
@@ -350,8 +355,8 @@ impl Core {
         self.metrics.count(|stats| stats.segments_ended += 1);
     }
 
-    /// Completes the last block of a partition, so that all of it can be written back: with padding if that is
-    /// possible now, or else by the end of its segment.
+    /// Completes a partition's partial last block in memory, so that all of it can be written back. Adds padding if
+    /// that is possible now, and otherwise ends the segment. Does nothing if the block is already whole.
     pub(crate) fn complete_block(&self, partition: &mut Partition) {
         if partition.appended == align_up(partition.appended) {
             return;
@@ -364,7 +369,7 @@ impl Core {
         }
     }
 
-    /// Returns whether remainders take too much memory, and padding can free it.
+    /// Returns whether remainders (partial last blocks) take too much memory, and we may pad them now.
     pub(crate) fn has_remainder_excess(&self) -> bool {
         self.cache.has_remainder_excess(self.config.remainder_percent_max)
             && self.may_pad.get()

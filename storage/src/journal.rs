@@ -57,7 +57,7 @@ pub(crate) struct JournalFile {
 }
 
 impl JournalFile {
-    /// Returns a file that is filled with zeros.
+    /// Wraps a file that the caller has already filled with zeros.
     pub(crate) fn blank(path: Rc<Path>, file: File, bytes: u64) -> Self {
         Self { path, file, bytes, written_bytes: 0, must_be_erased: false }
     }
@@ -138,6 +138,7 @@ struct JournalState {
     sequence: u64,
     /// Sequence of the newest durable commit.
     durable_sequence: u64,
+    /// Checksum of the newest commit that was built, which the next one links to.
     previous_checksum: u32,
     /// Oldest first. The last file takes commits.
     used: VecDeque<UsedFile>,
@@ -180,7 +181,7 @@ pub(crate) struct Journal {
     /// The generation and size of the last checkpoint.
     checkpoint_generation: Cell<u64>,
     checkpoint_bytes: Cell<u64>,
-    /// Bytes of direct writes since the last checkpoint for them.
+    /// Bytes of direct writes since they last made a checkpoint due.
     direct_write_bytes: Cell<u64>,
     /// Files that the largest entry of this start has needed.
     files_needed: Cell<usize>,
@@ -313,6 +314,7 @@ impl Journal {
         self.wake_reached();
     }
 
+    /// Returns the sequence of the newest durable commit, or 0 if there is none.
     pub(crate) fn durable_sequence(&self) -> u64 {
         self.state.borrow().durable_sequence
     }
@@ -332,7 +334,7 @@ impl Journal {
         self.state.borrow_mut().woken = wakers;
     }
 
-    /// Wakes every waiter, because the log is poisoned or closed.
+    /// Wakes the commit loop and every task that waits for an entry, so that they notice a stop or a poisoned log.
     pub(crate) fn wake_all(&self) {
         let (written, durable) = {
             let mut state = self.state.borrow_mut();
@@ -364,7 +366,7 @@ impl Journal {
         self.state.borrow().used.iter().map(|used| used.position).sum()
     }
 
-    /// Returns the number of the file that takes commits.
+    /// Returns the number of the file that takes commits, or 0 before the first one is taken.
     pub(crate) fn current_number(&self) -> u64 {
         self.state.borrow().used.back().map_or(0, |used| used.number)
     }
@@ -374,8 +376,8 @@ impl Journal {
         self.state.borrow().used.len() > 1
     }
 
-    /// Returns whether it is time to release files: about half of the allowed files are in use. Earlier, each file
-    /// would cost a sync of every segment that it pins, and partitions could not gather enough bytes for large writes.
+    /// Returns whether it is time to release files, because about half of the allowed ones are in use. Recycling sooner
+    /// would sync segments more often, and leave partitions too little time to gather bytes for large writes.
     pub(crate) fn is_recycling_due(&self, config: &StoreConfig) -> bool {
         let used = self.state.borrow().used.len();
         used > 1 && used > (self.files_max(config) - 1) / 2
@@ -446,8 +448,9 @@ impl Journal {
         self.state.borrow().is_preparing_file || self.file_count() < self.files_max(config)
     }
 
-    /// Claims the right to create another file, and returns its slot. Returns `None` if one is already being created,
-    /// or if the journal has reached its limit. The caller must follow up with [`Self::finish_preparing_file`].
+    /// Claims the right to create another file, and returns its slot, which is the number in its name. Returns `None`
+    /// if a file is already being created or erased, or if the journal has reached its limit. Otherwise the caller must
+    /// follow up with [`Self::finish_preparing_file`].
     pub(crate) fn begin_preparing_file(&self, config: &StoreConfig) -> Option<usize> {
         let slot = self.file_count();
         let mut state = self.state.borrow_mut();

@@ -51,7 +51,8 @@ impl Lifecycle {
         self.stage.get() >= Stage::Stopping
     }
 
-    /// Returns whether entries still become durable. The tasks of the store run as long.
+    /// Returns whether entries can still become durable, which holds until the commit loop has ended or the log is
+    /// poisoned. So it is also true while the store is starting or stopping.
     pub(crate) fn is_running(&self) -> bool {
         self.stage.get() < Stage::Ended && !self.is_poisoned()
     }

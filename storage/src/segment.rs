@@ -126,7 +126,8 @@ pub(crate) struct OpenSegment {
 }
 
 impl OpenSegment {
-    /// Writes whole blocks to their position. They are not part of the segment until they are noted.
+    /// Writes whole blocks at `position`, growing the file if necessary, but doesn't sync them. They only become part
+    /// of the segment with `note_blocks`.
     pub(crate) async fn write_blocks(&self, position: u64, parts: Slices, growth: Growth) -> Result<(), StorageError> {
         self.grow_to(position + bytes_of(&parts), growth).await?;
         let mut position = position;
@@ -137,8 +138,9 @@ impl OpenSegment {
         Ok(())
     }
 
-    /// Notes the next written blocks in memory: a checksum for each, and the batches that start in them. `start` is the
-    /// log position of the segment.
+    /// Adds written blocks at `position` to the in-memory checksums and index, and marks the segment as dirty.
+    /// `batches` are those that start in the blocks. `start` is subtracted from their positions, so it is the segment's
+    /// log position, or 0 if they already count from the segment's first byte.
     pub(crate) fn note_blocks(&self, position: u64, checksums: &[u32], start: u64, batches: &[BatchRef]) {
         // Set only after the write, because a sync that began meanwhile does not cover it.
         self.dirty.set(true);
@@ -149,7 +151,7 @@ impl OpenSegment {
         }
     }
 
-    /// Makes the written blocks durable, without the side file.
+    /// Syncs the data file, but not the side files, so the segment stays dirty.
     pub(crate) async fn sync_data(&self) -> Result<(), StorageError> {
         self.data.fdatasync().await.during("fdatasync segment", &self.path)
     }
@@ -179,13 +181,14 @@ impl OpenSegment {
         self.allocated.get().saturating_sub(self.used.get() + self.used.get().clamp(GROW_BYTES_MIN, GROW_BYTES_MAX))
     }
 
-    /// Frees up to `bytes` of the surplus. The segment must be sealed, and all of its blocks noted.
+    /// Truncates the file by up to `bytes` of its surplus. The segment must be sealed, and all of its blocks noted.
     pub(crate) async fn trim(&self, bytes: u64) -> std::io::Result<()> {
         let _one_at_a_time = self.growing.acquire(1).await;
         self.allocated.set(self.allocated.get() - bytes.min(self.surplus()));
         self.data.truncate(self.allocated.get()).await
     }
 
+    /// Allocates the file at least up to `end`. With `Growth::Steps`, allocates ahead if the disk has room.
     async fn grow_to(&self, end: u64, growth: Growth) -> Result<(), StorageError> {
         let _one_at_a_time = self.growing.acquire(1).await;
         self.used.set(self.used.get().max(end));
@@ -226,6 +229,7 @@ impl OpenSegment {
         }
     }
 
+    /// Raises the largest timestamp, and indexes the batch if it is far enough from the last indexed one.
     fn note_batch(&self, offset: Offset, position: u64, max_timestamp: i64) {
         let mut index = self.index.borrow_mut();
         let far = index.slots().last().is_none_or(|last| position >= last.position + INDEX_INTERVAL_BYTES);
@@ -235,8 +239,9 @@ impl OpenSegment {
         self.max_timestamp.set(self.max_timestamp.get().max(max_timestamp));
     }
 
-    /// Makes everything written so far durable: writes the side file, then syncs it and the data. Writes the index too,
-    /// but syncs it only if it replaces an older content. Returns the number of fdatasyncs.
+    /// Makes all noted blocks durable: writes the side file, then syncs it and the data. May write the index too, but
+    /// only syncs it if it replaces older content. Does nothing unless the segment is dirty. Returns the number of
+    /// fdatasyncs.
     pub(crate) async fn sync(&self) -> Result<u64, StorageError> {
         if !self.dirty.replace(false) {
             return Ok(0);
@@ -249,9 +254,9 @@ impl OpenSegment {
         synced
     }
 
-    /// Does the first half of a [`sync`](Self::sync): writes the side file. The caller then syncs the whole file
-    /// system, and the segment counts as synced already. Returns the data file, or `None` if nothing was written since
-    /// the last sync.
+    /// Does the first half of a [`sync`](Self::sync): writes the side files and marks the segment as clean, but syncs
+    /// nothing. The caller must then sync the whole file system. Returns the data file, or `None` if the segment wasn't
+    /// dirty.
     pub(crate) async fn prepare_syncfs(&self) -> Result<Option<File>, StorageError> {
         if !self.dirty.replace(false) {
             return Ok(None);
@@ -362,6 +367,7 @@ impl OpenSegment {
         Ok(StoredBytes { buf, start, bytes, failing })
     }
 
+    /// Builds the error for damage at `position` in this segment. Records nothing.
     pub(crate) fn corrupt(&self, position: u64, detail: impl std::fmt::Display) -> StorageError {
         let detail = format!("partition {} segment {}: {detail}", self.id.partition, self.id.base);
         StorageError::corrupt("segment", &self.path, position, detail)

@@ -40,6 +40,7 @@ impl Space {
         }
     }
 
+    /// Returns whether the shard currently treats the disk as full, and so rejects appends. Does no I/O.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.get()
     }

@@ -28,8 +28,8 @@ impl Core {
         }
     }
 
-    /// Notes that the files of a segment are damaged in an unknown place. That may cost no record, so it matters only
-    /// if the segment can be repaired.
+    /// Logs a segment whose files are damaged in an unknown place, and lists all of its offsets for a repair. Does
+    /// nothing unless the partition is repairable, because such damage may not have cost any record.
     pub(crate) fn suspect(&self, id: SegmentId, detail: impl Display) {
         if self.partitions.find(id.partition).is_ok_and(|handle| handle.borrow().config.is_repairable) {
             self.list_segment(id, detail);
@@ -53,6 +53,7 @@ impl Core {
         }
     }
 
+    /// Returns the known damage, sorted by partition and segment, after forgetting any whose records have left the log.
     /// See [`crate::Store::damaged_ranges`].
     pub(crate) fn damaged_ranges(&self) -> Vec<DamagedRange> {
         self.damage.retain(|range| {

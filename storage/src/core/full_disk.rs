@@ -18,8 +18,8 @@ const LOOK: Duration = Duration::from_millis(500);
 const FREE_INODES_MIN: u64 = 6;
 
 impl Core {
-    /// Does work that may need space. If the disk is full, appends are refused from then on, and the reserve is
-    /// released step by step until the work is done. Its size covers all work that may still be necessary.
+    /// Runs `work`. While that fails for lack of space, marks the disk as full, which rejects appends, releases one
+    /// step of the reserve and runs it again. Returns that error once the reserve is empty.
     pub(crate) async fn with_space<T>(
         &self,
         work: impl AsyncFn() -> Result<T, StorageError>,
@@ -37,7 +37,7 @@ impl Core {
         }
     }
 
-    /// Notes whether the disk is full, and wakes the tasks that go on differently then.
+    /// Sets whether the disk counts as full, which rejects appends. On a change, logs it and wakes the affected tasks.
     pub(crate) fn set_disk_full(&self, is_full: bool) {
         if !self.space.set_full(is_full) {
             return;
@@ -68,8 +68,9 @@ impl Core {
         }
     }
 
-    /// Returns whether the reserve covers checkpoints with `bytes` more of replicated direct writes. If not, it grows
-    /// for later ones. Without that space, a full disk could not remove their segments.
+    /// Raises the reserve's target so that checkpoints can hold `bytes` more of entries with replicated direct writes,
+    /// and returns whether the reserve is already that large. If not, has it grow in the background. On a full disk,
+    /// only returns false. Without that space, we couldn't settle these writes to delete their segments.
     pub(crate) fn reserve_for_replicated_writes(&self, bytes: u64) -> bool {
         if self.space.is_full() {
             return false;
@@ -114,7 +115,8 @@ impl Core {
         }
     }
 
-    /// Grows the reserve if it is too small. If the disk is full, it counts as full afterwards.
+    /// Grows the reserve if it is too small, and then grants the permits that fit. If space runs out, marks the disk as
+    /// full and fails. Any other failed write poisons the log.
     pub(crate) async fn fill_reserve(&self) -> Result<(), StorageError> {
         if !self.lacks_reserve() {
             return Ok(());

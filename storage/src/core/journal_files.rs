@@ -19,9 +19,9 @@ use crate::zeros::{ZEROS_BYTES_MAX, write_zeros};
 const ZEROS_BESIDE_APPENDS_BYTES_MAX: usize = 128 * 1024;
 
 impl Core {
-    /// Creates the next journal file in the background, within the budget, if the journal has little capacity or none
-    /// for an entry that waits. On a full disk it creates at most one small file, and only if recycling has nothing to
-    /// release.
+    /// Starts creating another journal file in the background, if less than a file's worth of capacity is left or an
+    /// entry is waiting for capacity. Does nothing at the limit on files, or while one is being prepared. On a full
+    /// disk it creates at most one small file, and only if an entry is waiting and recycling has nothing to release.
     pub(crate) fn prepare_file_if_needed(self: &Rc<Self>) {
         let is_spare = self.space.is_full();
         let is_wanted = self.lacks_journal_capacity();

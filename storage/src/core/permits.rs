@@ -12,7 +12,7 @@ use crate::space::admission::{Rank, Reservation};
 use crate::space::capacity::EntryTotals;
 
 impl Core {
-    /// Returns an error if appends are refused now.
+    /// Returns an error if the store is not open, the log is poisoned or the disk is full.
     pub(crate) fn check_appends(&self) -> Result<(), StorageError> {
         self.lifecycle.check_open()?;
         if self.space.is_full() { Err(StorageError::DiskFull { path: self.data_dir.clone() }) } else { Ok(()) }
@@ -113,8 +113,8 @@ impl Core {
         }
     }
 
-    /// Grants the permits that fit now. The first batch that still waits may lack something else than when it began to
-    /// wait, because the budgets change.
+    /// Grants waiting tasks the permits that fit now. If a batch is left waiting for memory or for the disk reserve,
+    /// wakes the task that can provide it.
     pub(crate) fn admit(&self) {
         self.permits.changes.admit(|_, bytes| self.has_journal_capacity(EntryTotals::one(bytes), 0));
         self.permits.batches.admit(|reserved, bytes| self.has_capacity(reserved, bytes, EntryTotals::one(bytes)));
@@ -175,7 +175,8 @@ impl Core {
         self.excess.try_use_turn()
     }
 
-    /// Passes the turn for a batch that exceeds the cache on to the next shard, if this one needs it no longer.
+    /// Gives up this shard's turn to append a batch that is larger than its cache, or its place in the line for that,
+    /// once it no longer needs it. The shards of a node take turns at such batches.
     pub(crate) fn check_excess(&self) {
         let bytes_max = self.config.cache_bytes_max;
         // Chunks that only responses hold do not count, because other shards must not wait for a slow client.
@@ -184,7 +185,7 @@ impl Core {
         self.excess.check(is_exceeded, self.permits.batches.front_wants(|_, bytes| bytes > bytes_max));
     }
 
-    /// Returns whether chunks take too much memory, or more than the first waiting producer leaves them.
+    /// Returns whether memory should be freed, because the cache is nearly full or the first waiting producer needs it.
     pub(crate) fn wants_memory(&self) -> bool {
         self.cache.is_tight() || self.lacks_memory()
     }

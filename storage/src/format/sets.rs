@@ -78,7 +78,8 @@ impl StoredSet {
         self.entries.get(&index).map(|(_, entry)| entry).filter(|entry| entry.term == term)
     }
 
-    /// Applies a write that is durable in journal file `file`.
+    /// Applies a write that is in journal file `file`, or 0 for none. An entry replaces the log from its index on,
+    /// while a state drops the entries that it has applied, or all of them if it is a snapshot.
     pub fn apply(&mut self, write: Write, file: u64) {
         match write {
             Write::Entry { index, entry } => {

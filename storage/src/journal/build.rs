@@ -25,8 +25,10 @@ pub(crate) struct BuiltCommit {
 }
 
 impl Journal {
-    /// Moves as many entries as fit from the queue into the next commit, and encodes it into `commit_buffer`. For each
-    /// entry that the commit completes, pushes an effect that the caller must apply once the commit is durable.
+    /// Moves as many entries as fit from the queue into the next commit, encodes it into `commit_buffer`, and allocates
+    /// its sequence and its place in the current file. A large entry may be split, and entries that still await a
+    /// search for direct writes may be held back. For each entry that the commit completes, pushes an effect that the
+    /// caller must apply once the commit is durable.
     pub(crate) fn build_commit(
         &self,
         config: &StoreConfig,

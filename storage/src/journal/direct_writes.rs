@@ -69,14 +69,15 @@ pub(super) struct DirectWriteSearch {
 }
 
 impl DirectWriteSearch {
-    /// Returns the last entry that the next commit may take. Without this limit, batches that arrive while their blocks
-    /// are written would follow the references into the journal.
+    /// Returns the index of the last entry that the next commit may take, which is usually `u64::MAX`. While references
+    /// are queued and later entries may hold further direct writes, commits stop at the last searched entry, so that
+    /// those later ones don't go through the journal before a search has seen them.
     pub(super) fn index_max(&self) -> u64 {
         if self.saved_bytes > 0 && self.hinted_index > self.searched_index { self.searched_index } else { u64::MAX }
     }
 
     /// Returns the saved bytes and resets them, once all searched entries have left the queue. Until then, returns 0.
-    /// `first` is the front of the queue.
+    /// `first` is the front of the queue, and if there is none, this also clears `set_batch_bytes`.
     pub(super) fn take_saved_bytes(&mut self, first: Option<&IndexedEntry>) -> usize {
         if first.is_none() {
             self.set_batch_bytes.clear();
@@ -97,13 +98,15 @@ impl JournalState {
 }
 
 impl Journal {
-    /// Notes that an entry may end a direct write. Without such an entry, the queue is not searched.
+    /// Notes that entry `index` may complete a run of batches that is worth a direct write. The commit loop only
+    /// searches the queue after such a hint.
     pub(crate) fn hint_direct_write(&self, index: u64) {
         self.state.borrow_mut().search.hinted_index = index;
     }
 
-    /// Counts the batches of the newest entry, which belongs to a replica set. Gives a hint only if one partition has
-    /// enough for a direct write, because no commits overlap between a hint and the search.
+    /// Adds the batches of the newest queued entry, which must belong to a replica set, to their partitions' totals,
+    /// and requests a search once a total is enough for a direct write. We avoid needless requests, because commits
+    /// can't overlap while one is pending.
     pub(crate) fn hint_replicated_direct_write(&self, config: &StoreConfig) {
         let state = &mut *self.state.borrow_mut();
         for batch in state.queue.back().expect("an entry was queued").set_batches() {
@@ -131,8 +134,9 @@ impl Journal {
         state.search.hinted_index > state.search.searched_index
     }
 
-    /// Searches the next part of the queue for direct writes. The caller must finish or drop them before the next
-    /// commit is built. The batches of a dropped one go through the journal, and are not searched again.
+    /// Searches the next `SEARCH_BYTES_MAX` of the queue for direct writes, and marks those entries as searched. Finds
+    /// nothing while references from the last search are still queued. The caller must finish or drop the results
+    /// before the next commit is built. The batches of a dropped one go through the journal.
     pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> DirectWriteCandidates {
         let state = &mut *self.state.borrow_mut();
         // Don't search again until the references from the last search are in commits.
@@ -184,7 +188,8 @@ impl Journal {
         DirectWriteCandidates { direct_writes, set_batches }
     }
 
-    /// Replaces batches in an entry of a replica set by their references. Each comes with its position in the body.
+    /// Replaces batches in the queued Raft entry `journal_index` with their references, each given with its position in
+    /// the entry's body. Counts their bytes towards the next checkpoint.
     pub(crate) fn refer_to_replicated(
         &self,
         journal_index: u64,
@@ -205,9 +210,9 @@ impl Journal {
         entry.checksum = None;
     }
 
-    /// Replaces the entries of direct writes by their references. Each reference takes the place of its direct write's
-    /// first entry. The index of any other entry passes to the entry before it, so it is durable no earlier than the
-    /// reference.
+    /// Replaces the queued entries of finished direct writes with their references, counts their bytes towards the next
+    /// checkpoint, and wakes the recycler. Each reference takes the place of its direct write's first entry. The index
+    /// of any other entry passes to the entry before it, so it is durable no earlier than the reference.
     pub(crate) fn refer_to(&self, written: Vec<(DirectWrite, DirectWriteRef)>) {
         let state = &mut *self.state.borrow_mut();
         let mut merged = Vec::new();

@@ -5,14 +5,14 @@ use super::{Journal, JournalFile};
 use crate::config::StoreConfig;
 
 impl Journal {
-    /// Marks every file that was written since it was filled with zeros.
+    /// Marks every used or free file for erasure, unless it still has only zeros.
     pub(crate) fn begin_erasure(&self) {
         let state = &mut *self.state.borrow_mut();
         let used = state.used.iter_mut().map(|used| &mut used.journal_file);
         used.chain(&mut state.free).for_each(|file| file.must_be_erased = file.written_bytes > 0);
     }
 
-    /// Returns whether any marked file has not been erased yet.
+    /// Returns whether any used or free file is still marked. A file that is being overwritten right now doesn't count.
     pub(crate) fn is_erasing(&self) -> bool {
         let state = self.state.borrow();
         state.used.iter().map(|used| &used.journal_file).chain(&state.free).any(|file| file.must_be_erased)
@@ -50,8 +50,9 @@ impl Journal {
         if current.journal_file.must_be_erased && !next.must_be_erased { Some(current.bytes_left()) } else { None }
     }
 
-    /// Takes a marked file that is free. It counts as being created until [`Self::finish_preparing_file`] returns it.
-    /// `can_spare` is as in [`Self::end_marked_current`].
+    /// Takes a marked file out of the free ones, for the caller to erase and hand back to
+    /// [`Self::finish_preparing_file`]. Returns `None` if there is none, if another file is being created or erased, or
+    /// if `can_spare` says that the journal can't do without its capacity.
     pub(crate) fn take_marked_free(
         &self,
         config: &StoreConfig,

@@ -38,7 +38,8 @@ struct AppliedEntry {
 }
 
 impl AppliedBatches {
-    /// Returns the location at which a batch was applied, and the log position after it.
+    /// Returns the location at which a batch was applied, and the log position after it. Returns `None` if no queued
+    /// entry applies this very batch.
     pub(crate) fn find(&self, batch: &QueuedBatch) -> Option<(BatchLocation, u64)> {
         let AppliedEntry { journal_index, header, end } = *self.0.get(&batch.origin)?;
         let EntryHeader { partition, segment_base, position, base_offset, leader_epoch, .. } = header;
@@ -55,7 +56,7 @@ impl AppliedBatches {
 }
 
 impl Journal {
-    /// Returns the queued entries that apply batches with the size for a direct write.
+    /// Collects the queue's `Applied` entries whose batches have a suitable size for a direct write.
     pub(crate) fn applied_batches(&self) -> AppliedBatches {
         let mut applied = BTreeMap::new();
         for IndexedEntry { index, entry, .. } in &self.state.borrow().queue {
@@ -71,8 +72,8 @@ impl Journal {
 }
 
 impl IndexedEntry {
-    /// Returns the batches with the size for a direct write, if this is an entry of a replica set that no commit has
-    /// begun.
+    /// Returns this Raft entry's batches that have a suitable size for a direct write. Returns none for any other kind
+    /// of entry, for one whose own size is unsuitable, or if a fragment of it is already in a commit.
     pub(super) fn set_batches(&self) -> impl Iterator<Item = QueuedBatch> {
         let body = &self.entry.body;
         let header = self.entry.header;

@@ -133,7 +133,7 @@ impl ReplicatedDirectWrites {
         self.by_end.borrow_mut().remove(&end_of(removed.location));
     }
 
-    /// Removes the direct writes of a set that have one of the `indexes` and are gone.
+    /// Removes the set's direct writes whose Raft index is in `indexes` and that match `is_gone`.
     pub(crate) fn remove_gone(
         &self,
         set: SetId,
@@ -146,7 +146,7 @@ impl ReplicatedDirectWrites {
         }
     }
 
-    /// Notes that the blocks of a direct write are durable.
+    /// Records a direct write's `shared_checksum`, once its blocks are durable.
     pub(crate) fn note_written(&self, origin: BatchOrigin, shared_checksum: Option<u32>) {
         let mut direct_writes = self.direct_writes.borrow_mut();
         direct_writes.get_mut(&origin).expect("a direct write stays while its entry is queued").shared_checksum =
@@ -185,6 +185,7 @@ pub(crate) fn entry_bytes(direct_writes: impl Iterator<Item = ReplicatedDirectWr
     entries.values().sum()
 }
 
+/// Returns a location's key in `by_end`.
 fn end_of(location: BatchLocation) -> (PartitionId, Offset, u64) {
     (location.partition, location.segment_base, location.end())
 }

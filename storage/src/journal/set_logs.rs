@@ -48,7 +48,8 @@ impl SetLogs {
         self.queued.borrow_mut().remove(&set);
     }
 
-    /// Notes a write with this index in the journal. `file` takes commits now.
+    /// Applies a write that was just queued as `journal_index` to the queued state, and keeps it until it is durable.
+    /// `file` is the current journal file, and so the oldest one that can hold the write.
     pub(crate) fn note_queued(&self, set: SetId, write: Write, journal_index: u64, file: u64) {
         if matches!(write, Write::Entry { .. }) {
             self.newest_entry.set(journal_index);
@@ -107,7 +108,8 @@ impl SetLogs {
         growth_before
     }
 
-    /// Returns the file that a partition must pin to refer to a batch; `None` if it is too late for that.
+    /// Returns the journal file that a partition must pin to refer to a batch. Returns `None` if the batch's Raft entry
+    /// is gone or predates this start, or if that file is released or about to be.
     pub(crate) fn file_of(&self, origin: BatchOrigin) -> Option<u64> {
         let file = self.queued.borrow().get(&origin.set)?.entries.get(&origin.index)?.0;
         if file > self.releasing.get() { Some(file) } else { None }

@@ -43,7 +43,7 @@ impl WitnessState {
         }
     }
 
-    /// Notes that a fact of the witness may have changed.
+    /// Notes that the witness file may be out of date, so that the witness loop rewrites it soon.
     pub(crate) fn note_change(&self, now: Instant) {
         if let Some(changes) = self.changes.get() {
             self.changes.set(Some(ChangeTimes { last: now, ..changes }));

@@ -25,7 +25,8 @@ pub(super) enum Inconsistency {
     LeaderEpoch { expected: LeaderEpoch, got: LeaderEpoch },
 }
 
-/// Checks that all parts of a partition agree.
+/// Checks that no offset lies beyond the partition's end offset, that its segments are in order and end there, and that
+/// the tail matches them. Returns the first contradiction.
 pub(super) fn check(partition: &RecoveredPartition) -> Result<(), Inconsistency> {
     let end = partition.end_offset;
     let offsets = [
@@ -42,7 +43,8 @@ pub(super) fn check(partition: &RecoveredPartition) -> Result<(), Inconsistency>
     check_tail(partition)
 }
 
-/// Checks that the tail consists of whole batches, which lie in the last segment and end at the partition's end offset.
+/// Checks that the tail, from `tail_first_batch` on, consists of whole batches that lie in the last segment and end at
+/// the partition's end offset. The last batch's leader epoch must not exceed the partition's. An empty tail passes.
 fn check_tail(partition: &RecoveredPartition) -> Result<(), Inconsistency> {
     if partition.tail.is_empty() {
         return Ok(());
@@ -68,8 +70,8 @@ fn check_tail(partition: &RecoveredPartition) -> Result<(), Inconsistency> {
     Ok(())
 }
 
-/// Checks that the offset ranges start at `from` or later and do not overlap, and that the last one, which an error
-/// calls `what`, ends at `end`. Holes are allowed, because compaction leaves them.
+/// Checks that the offset ranges start at `from` or later, ascend without overlapping, and end at `end`. `what` names
+/// the last range in an error. Holes are allowed, because compaction leaves them, and so is an empty list.
 fn check_order(
     what: &'static str,
     ranges: impl Iterator<Item = Range<Offset>>,

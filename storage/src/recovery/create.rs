@@ -114,7 +114,8 @@ pub(crate) fn add_recovered(core: &Core, recovered: RecoveredPartition, config: 
     }
 }
 
-/// Runs `work`, and retries it if the disk is full, after releasing first this shard's reserve and then the others'.
+/// Runs `work`. While that fails for lack of space, marks the disk as full and retries, releasing first this shard's
+/// reserve and then the others' step by step.
 async fn with_all_reserves<T>(core: &Core, work: impl AsyncFn() -> Result<T, StorageError>) -> Result<T, StorageError> {
     core.segments.with_previous_reserves(async || core.with_space(&work).await).await
 }

@@ -16,12 +16,14 @@ use crate::space::reserve::with_previous_reserves;
 pub struct HistoryFile {
     file: File,
     path: PathBuf,
-    /// The index of a slot that is intact, unless neither is. It is overwritten last, because it may be the only one.
+    /// The index of a slot that is intact, or 1 if neither is. It is overwritten last, because it may be the only one.
     intact_slot: usize,
 }
 
 impl HistoryFile {
-    /// Opens or creates the file of a data directory, and returns its content too. Logs a damaged slot.
+    /// Opens or creates a data directory's history file, and syncs it. Also returns the content of the first intact
+    /// slot, or `None` if both are blank or damaged. A damaged slot is only logged, and stays until the next write. On
+    /// a full disk, releases the previous start's reserves to make room.
     ///
     /// # Errors
     /// [`StorageError::Io`] if the disk fails.
@@ -37,7 +39,10 @@ impl HistoryFile {
         let (bytes, buf) = file.read_new(2 * SLOT_BYTES, 0).await.during("read history", &path)?;
         let slots = decode(&buf[..bytes]);
         for error in slots.iter().filter_map(|slot| slot.err()) {
-            tracing::warn!(path = %path.display(), %error, "rewriting an incomplete slot in the history file");
+            tracing::warn!(
+                path = %path.display(), %error,
+                "incomplete slot in the history file: the next write will replace it"
+            );
         }
 
         let contents = slots.map(Result::unwrap_or_default);
@@ -51,6 +56,9 @@ impl HistoryFile {
     ///
     /// # Errors
     /// [`StorageError::Io`] if the disk fails.
+    ///
+    /// # Panics
+    /// If `content` doesn't fit into a slot.
     pub async fn write(&mut self, content: &[u8]) -> Result<(), StorageError> {
         let slot = encode(content);
         for index in [1 - self.intact_slot, self.intact_slot] {

@@ -12,11 +12,12 @@ use crate::space::reserve::with_previous_reserves;
 /// Space for the metadata entries that a start appends.
 const START_BYTES: u64 = 4 * BLOCK as u64;
 
-/// Opens the log in `dir`, and allocates space for the entries that this start will append. If the disk is full, it
-/// releases the reserves in `data_dir` and tries again.
+/// Opens the metadata log in `dir`, and allocates space for the entries that this start will append. While the disk is
+/// full, releases the previous start's reserves in `data_dir` step by step and tries again.
 ///
 /// # Errors
-/// Those of [`MetadataLog::open`]. [`StorageError::DiskFull`] if the reserves are not enough.
+/// Those of [`MetadataLog::open`], or a failure to grow the log. [`StorageError::DiskFull`] if the reserves are not
+/// enough.
 pub async fn open_metadata_log(
     shard: &Shard,
     data_dir: &Path,

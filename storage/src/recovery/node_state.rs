@@ -13,7 +13,7 @@ use crate::format::node_state::{FILE_BYTES, FILE_NAME, NodeState, Slot, decode};
 use crate::space::reserve::with_previous_reserves;
 use crate::state::recovered::CommittedStart;
 
-/// The open file, with the content of its slots.
+/// The open node state file, with the content of its two slots.
 #[derive(Debug)]
 pub struct NodeStateFile {
     file: File,
@@ -22,7 +22,9 @@ pub struct NodeStateFile {
 }
 
 impl NodeStateFile {
-    /// Reads the file of a data directory. Creates it with blank slots if it is missing. Logs a damaged slot.
+    /// Opens, syncs and reads a data directory's node state file, creating it with blank slots if it is missing.
+    /// Damaged slots are only logged, even if both are, and stay until the next write. On a full disk, releases the
+    /// previous start's reserves to make room.
     ///
     /// # Errors
     /// [`StorageError::Corrupt`] if a newer version of ouzel wrote the file. [`StorageError::Io`] if the disk fails.
@@ -46,7 +48,7 @@ impl NodeStateFile {
                 Slot::Damaged(error) => {
                     tracing::warn!(
                         path = %path.display(), position, %error,
-                        "rewriting a damaged slot in the node state file"
+                        "damaged slot in the node state file: the next write will replace it"
                     );
                 }
                 Slot::Blank | Slot::Valid(_) => {}
@@ -65,9 +67,9 @@ impl NodeStateFile {
         NodeState::newest(&self.slots)
     }
 
-    /// Returns the start whose journals are current. That is normally the one in this file. `announced` is the last
-    /// start in the metadata, which is only newer if this file was lost, or if that start ran a version of ouzel
-    /// without it.
+    /// Returns the start whose journals are current: the later of the one in this file and `announced`, or `None` if
+    /// there is neither. `announced` is the last start in the metadata, which is only newer if this file was lost, or
+    /// if that start ran a version of ouzel without it.
     pub fn committed(&self, announced: Option<CommittedStart>) -> Option<CommittedStart> {
         let own = self.state().map(|NodeState { incarnation, shards, .. }| CommittedStart { incarnation, shards });
         own.into_iter().chain(announced).max_by_key(|start| start.incarnation)
@@ -75,10 +77,13 @@ impl NodeStateFile {
 
     /// Writes a newer state durably into both slots, so that damage to one slot never brings back a start whose
     /// journals are gone. After an error, a cancellation or a power cut, the file has either the old state or the new
-    /// one.
+    /// one. We can't tell which, so only success hands the file back.
     ///
     /// # Errors
     /// [`StorageError::Io`] if the disk fails.
+    ///
+    /// # Panics
+    /// Unless `state` has a later incarnation than the stored one, or the same with a later metadata version.
     pub async fn write(self, state: &NodeState) -> Result<Self, StorageError> {
         let old = self.state();
         assert!(old.is_none_or(|old| old.progress() < state.progress()), "{state:?} after {old:?}");
@@ -96,7 +101,8 @@ impl NodeStateFile {
     }
 }
 
-/// Opens or creates a fixed-size file, and preallocates it so that later writes succeed on a full disk.
+/// Opens or creates a file, and preallocates it to `bytes` if it is shorter, so that later writes succeed on a full
+/// disk. Syncs neither the file nor its directory.
 pub(super) async fn open_or_create(shard: &Shard, path: &Path, bytes: usize) -> io::Result<File> {
     let file = match shard.fs().open(path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => shard.fs().open(path, OpenMode::Create).await,

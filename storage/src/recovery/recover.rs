@@ -384,6 +384,7 @@ pub async fn later_journals(shard: &Shard, data_dir: &Path, last: Incarnation) -
 }
 
 /// Returns whether the start that wrote this journal was committed, which shows as a metadata version in its witness.
+/// Returns false if the witness is missing or unreadable, or has no valid slot.
 async fn was_committed(shard: &Shard, journal: &Path) -> Result<bool, StorageError> {
     let path = journal.join(witness::FILE_NAME);
     let read = async { shard.fs().open(&path, OpenMode::Read).await?.read_new(witness::FILE_BYTES, 0).await };

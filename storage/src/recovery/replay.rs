@@ -66,8 +66,8 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// Starts from a checkpoint. `drops` lists the sequence and partition of every drop in the commits that will
-    /// follow.
+    /// Starts from a checkpoint, leaving out the partitions that the journal or the metadata has dropped since. `drops`
+    /// lists the sequence and partition of every drop in the commits that will follow.
     pub(crate) fn new(
         shard: &Shard,
         data_dir: &Path,
@@ -138,7 +138,8 @@ impl<'a> Replay<'a> {
         Ok(count)
     }
 
-    /// Applies an entry, or a fragment of one, to its partition, unless something later has superseded it.
+    /// Applies an entry to its partition, or buffers it if it is an incomplete fragment. Skips an entry that a drop or
+    /// a carry has superseded, or that depends on records lost in a gap. Fails if it doesn't fit the partition's log.
     async fn apply_partition_entry(
         &mut self,
         mut header: EntryHeader,
@@ -185,7 +186,8 @@ impl<'a> Replay<'a> {
                 }
                 result
             }
-            // Without a gap to explain it (row q), a fragment that we need must have its start (row d).
+            // We can't assemble this entry. That is expected after a gap (row q), and harmless if a segment already has
+            // its bytes. Otherwise records are missing, so the journal is corrupt (row d).
             FragmentOutcome::Orphan if !is_after_gap && partition.needs_orphan(&header, payload.size()) => {
                 Err(ApplyError::Invalid("fragment without its beginning"))
             }
@@ -219,8 +221,9 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Completes the replay: writes large tails to their segments, truncates each log that may be missing records, and
-    /// syncs everything.
+    /// Completes the replay: writes large tails to their segments, truncates each log that may be missing records,
+    /// syncs the segments, and reads back the batches that unapplied Raft entries refer to. If a partition's direct
+    /// write is missing from its file, fails under `LossPolicy::Refuse`, and otherwise logs the loss.
     pub(crate) async fn finish(mut self, losses: LossPolicy) -> Result<ReplayedJournal, StorageError> {
         let mut lost = Vec::new();
         for (id, partition) in &mut self.partitions {

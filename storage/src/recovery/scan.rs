@@ -180,8 +180,9 @@ pub enum LossPolicy {
     SetAside,
 }
 
-/// Reads a journal's checkpoint and all of its files, and decides which commits to replay. The first table in
-/// `recover.rs` lists every case.
+/// Syncs and reads a journal's checkpoint and all of its files, and decides which commits to replay. Repairs and cuts
+/// only happen in memory. A gap is an error under `LossPolicy::Refuse`, and is otherwise skipped and reported. The
+/// first table in `recover.rs` lists every case.
 pub(crate) async fn scan_journal(
     shard: &Shard,
     directory: &Path,
@@ -466,8 +467,9 @@ async fn scan_files(
     Ok((found, invalid))
 }
 
-/// Finds the commits in one file. A commit can start at any block, so after a block that does not parse we simply try
-/// the next one. The file is read through a sliding window, which grows if a commit does not fit.
+/// Returns this journal's valid commits in one file, and the file's invalid blocks. Fails on one of its commits in an
+/// unknown format. A commit can start at any block, so after a block that does not parse we simply try the next one.
+/// The file is read through a sliding window, which grows if a commit does not fit.
 async fn scan_file(
     index: usize,
     file: &ScanFile,

@@ -107,9 +107,9 @@ impl SegmentFiles {
         }
     }
 
-    /// Returns a segment, and opens it if necessary. If it has no valid bytes, it is created. `extent` is called
-    /// when the opening begins, because its values may change during a wait. A segment is opened by one task at a time,
-    /// so there is never a second open copy.
+    /// Returns a segment, and opens it if necessary, which may close idle ones. If it has no valid bytes, it is
+    /// created. `extent` is called when the opening begins, because its values may change during a wait. A segment is
+    /// opened by one task at a time, so there is never a second open copy.
     pub(crate) async fn get(
         &self,
         id: SegmentId,
@@ -159,7 +159,8 @@ impl SegmentFiles {
         self.opening.borrow().get(&key_of(id)) == Some(&true)
     }
 
-    /// See [`with_previous_reserves`].
+    /// Runs startup work, and while the disk is full, retries it after releasing a step of the previous start's
+    /// reserves. See [`with_previous_reserves`].
     pub(crate) async fn with_previous_reserves<T>(
         &self,
         work: impl AsyncFn() -> Result<T, StorageError>,
@@ -210,8 +211,8 @@ impl SegmentFiles {
         }
     }
 
-    /// Returns the segments that must be synced before another one is opened, least recently used first. Returns none
-    /// if there is room. [`shrink`](Self::shrink) then closes them.
+    /// Returns the dirty segments that must be synced before another one is opened, least recently used first, so that
+    /// [`shrink`](Self::shrink) can close them. Returns none if the table has room, or enough clean segments to close.
     pub(crate) fn crowding_out(&self) -> Vec<Rc<OpenSegment>> {
         let open = self.open.borrow();
         let open_max = self.open_max();
@@ -228,7 +229,8 @@ impl SegmentFiles {
         dirty.into_iter().take(surplus + 1).map(|(_, segment)| segment.clone()).collect()
     }
 
-    /// Syncs segments during a start, several at a time. No other task may sync meanwhile.
+    /// Syncs segments during a start, several at a time, but not their directories. Releases the previous start's
+    /// reserves if the disk is full. No other task may sync meanwhile.
     pub(crate) async fn sync_at_start(&self, segments: Vec<Rc<OpenSegment>>) -> Result<(), StorageError> {
         for some in segments.chunks(SYNCS_IN_FLIGHT_AT_START) {
             let sync = async || {
@@ -240,7 +242,7 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Waits for the turn to sync segments, or to change them so that no sync may run. Nobody else has it meanwhile.
+    /// Waits for the exclusive right to sync segments. Holding it also keeps syncs away while segments are changed.
     pub(crate) async fn sync_turn(&self) -> Permit {
         self.syncing.acquire(1).await
     }
@@ -272,8 +274,8 @@ impl SegmentFiles {
         Ok(opened)
     }
 
-    /// Returns the segments with unsynced writes of the wanted partitions, and all that have a damaged side file, by
-    /// partition and base.
+    /// Returns the dirty open segments that belong to a `wanted` partition or have a damaged side file, sorted by
+    /// partition and base offset.
     pub(crate) fn dirty(&self, wanted: impl Fn(PartitionId) -> bool) -> Vec<Rc<OpenSegment>> {
         self.open
             .borrow()
@@ -285,7 +287,7 @@ impl SegmentFiles {
             .collect()
     }
 
-    /// Forgets the open files of a partition.
+    /// Removes a partition's segments from the table without syncing them, and invalidates any that are being opened.
     pub(crate) fn forget(&self, partition: PartitionId) {
         self.open.borrow_mut().retain(|(id, ..), _| *id != partition);
         for (_, is_forgotten) in self.opening.borrow_mut().iter_mut().filter(|((id, ..), _)| *id == partition) {
@@ -314,7 +316,7 @@ impl SegmentFiles {
         Ok(true)
     }
 
-    /// Removes the files of a segment, as far as there are any. The next sync of directories covers the removal.
+    /// Unlinks whichever of a segment's files exist. That only becomes durable with the next sync of directories.
     pub(crate) async fn remove_files(&self, id: SegmentId) -> Result<(), StorageError> {
         for kind in SEGMENT_FILE_KINDS {
             let path = segment_path(&self.data_dir, id, kind);
@@ -324,7 +326,8 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Forgets one segment. Returns it if it was open.
+    /// Removes a segment from the table without syncing it, or invalidates it if it is being opened. Returns it if it
+    /// was open.
     pub(crate) fn forget_one(&self, id: SegmentId) -> Option<Rc<OpenSegment>> {
         if let Some(is_forgotten) = self.opening.borrow_mut().get_mut(&key_of(id)) {
             *is_forgotten = true;

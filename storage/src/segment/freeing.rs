@@ -14,19 +14,19 @@ use ouzel_runtime::sync::Notify;
 
 use crate::segment::OpenSegment;
 
-/// A deleted segment.
+/// The open data file of a deleted segment or spare. Once it is unlinked, closing it frees its remaining blocks.
 pub(crate) struct DeletedSegment {
     pub(crate) file: File,
     /// Length of the file.
     pub(crate) bytes: u64,
     /// Set if the segment was open. Fetches may still read it.
     pub(crate) open: Option<Rc<OpenSegment>>,
-    /// From [`FreeQueue::track_descriptor`].
+    /// Counts the open file until this is dropped. From [`FreeQueue::track_descriptor`].
     pub(crate) _descriptor_guard: Rc<()>,
 }
 
 impl DeletedSegment {
-    /// Returns whether a fetch still reads the segment.
+    /// Returns whether another task, such as a fetch, still holds the open segment.
     pub(crate) fn has_readers(&self) -> bool {
         self.open.as_ref().is_some_and(|segment| Rc::strong_count(segment) > 1)
     }
@@ -44,7 +44,7 @@ pub(crate) struct FreeQueue {
 }
 
 impl FreeQueue {
-    /// Counts the open file of a deleted segment until the returned value is dropped.
+    /// Returns a guard that adds one to `descriptor_count` until it is dropped.
     pub(crate) fn track_descriptor(&self) -> Rc<()> {
         Rc::clone(&self.descriptors)
     }
@@ -54,13 +54,14 @@ impl FreeQueue {
         Rc::strong_count(&self.descriptors) - 1
     }
 
-    /// Adds a segment whose name was removed.
+    /// Queues an unlinked segment, and wakes the task that frees its blocks.
     pub(crate) fn add(&self, deleted: DeletedSegment) {
         self.bytes.set(self.bytes.get() + deleted.bytes);
         self.put_back(deleted);
         self.work.notify_all();
     }
 
+    /// Takes the first queued segment. Its bytes count until `note_freed` reports them.
     pub(crate) fn next(&self) -> Option<DeletedSegment> {
         self.deleted.borrow_mut().pop_front()
     }
@@ -70,6 +71,7 @@ impl FreeQueue {
         self.deleted.borrow_mut().push_back(deleted);
     }
 
+    /// Returns the bytes that are not free yet, including those of the segment that is being freed.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.get()
     }

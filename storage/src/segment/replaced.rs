@@ -15,13 +15,15 @@ pub(crate) struct ReplacedSegments {
 }
 
 impl ReplacedSegments {
-    /// Adds segments with this many bytes. Returns the weight of all replacements, in bytes.
+    /// Adds the segments of one replacement, which have `bytes` in total. Returns the size of all replacements since
+    /// the last `take`, counting each as at least `WEIGHT_BYTES_MIN`.
     pub(crate) fn add(&self, ids: &[SegmentId], bytes: u64) -> u64 {
         self.ids.borrow_mut().extend(ids);
         self.weight_bytes.update(|weight| weight + bytes.max(WEIGHT_BYTES_MIN));
         self.weight_bytes.get()
     }
 
+    /// Removes and returns all segments, and resets their total size.
     pub(crate) fn take(&self) -> Vec<SegmentId> {
         self.weight_bytes.set(0);
         self.ids.take()

@@ -31,6 +31,7 @@ impl Spares {
         Some(spares.remove(at))
     }
 
+    /// Returns the total size of all spares.
     pub(crate) fn bytes(&self) -> u64 {
         self.0.borrow().iter().map(|spare| spare.bytes).sum()
     }

@@ -139,7 +139,8 @@ impl Admission {
         Some(queue.take(bytes))
     }
 
-    /// Returns a permit at once if there is capacity, even if others wait.
+    /// Returns a permit immediately, ahead of any waiters, if `has_capacity(reserved, bytes)` holds. `reserved` is the
+    /// size of this queue's other permits.
     pub(crate) fn take(&self, bytes: usize, has_capacity: impl Fn(usize, usize) -> bool) -> Option<Reservation> {
         has_capacity(self.queue.reserved.get(), bytes).then(|| self.queue.take(bytes))
     }

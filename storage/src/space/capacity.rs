@@ -54,7 +54,7 @@ pub(crate) struct EntryTotals {
 }
 
 impl EntryTotals {
-    /// Returns one entry.
+    /// Returns the totals for a single entry.
     pub(crate) fn one(payload_bytes: usize) -> Self {
         Self { count: 1, payload_bytes: payload_bytes as u64 }
     }
@@ -124,7 +124,7 @@ impl StoreConfig {
         self.commit_capacity_min() - BLOCK as u64 + short_commits * COMMIT_OVERHEAD
     }
 
-    /// Returns the bytes that commits can use in the last `bytes` of a journal file.
+    /// Returns how much of a journal file's remaining `bytes` commits are sure to be able to use.
     pub(crate) fn file_capacity(&self, bytes: u64) -> u64 {
         bytes.saturating_sub(self.file_loss())
     }

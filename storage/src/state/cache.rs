@@ -141,7 +141,7 @@ impl Cache {
         1 << share.clamp(1, CHUNK_BYTES_MAX).ilog2()
     }
 
-    /// Notes that a partition was synced, so that its chunks can be evicted.
+    /// Queues a partition that was just synced for eviction, unless it is queued already.
     pub(crate) fn note_clean(&self, partition: &mut Partition) {
         if !std::mem::replace(&mut partition.is_queued_clean, true) {
             self.clean.borrow_mut().push_back(partition.id);

@@ -27,7 +27,8 @@ pub struct DamagedRange {
 }
 
 impl DamagedRange {
-    /// Returns whether all of the offsets are distrusted. A read cannot confirm such damage.
+    /// Returns whether all of the offsets match their checksums, and merely differ from those of other replicas. A read
+    /// cannot confirm such damage.
     pub(crate) fn is_only_distrusted(&self) -> bool {
         self.distrusted.as_ref() == Some(&self.offsets)
     }

@@ -79,8 +79,8 @@ impl QueuedEntry {
         }
     }
 
-    /// Returns the entry that journals the unsynced bytes of a partition again, if there are any: a prefix with the
-    /// position of the first batch, then the stored bytes.
+    /// Builds the entry that journals a partition's unsynced bytes again: a prefix with the position of the first
+    /// batch, then the stored bytes. Returns `None` if there are none, or if some of them precede the active segment.
     pub(crate) fn carry(handle: &SharedPartition) -> Option<Self> {
         let partition = handle.borrow();
         let carry = partition.carry()?;

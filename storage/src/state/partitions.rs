@@ -121,7 +121,8 @@ impl Partitions {
         assert!(earlier.is_none(), "a partition is opened once");
     }
 
-    /// Notes that a partition may have got into a condition. Call it after each change that can have this effect.
+    /// Lists a partition under `condition` if that holds now, so that `that_are` and `visit` find it. Call it after
+    /// each change that can make the condition true.
     #[inline]
     pub(crate) fn note(&self, condition: Condition, partition: &mut Partition) {
         if partition.listed & condition.bit() == 0 && condition.holds(partition) {
@@ -152,7 +153,7 @@ impl Partitions {
         });
     }
 
-    /// Removes a partition. Its sizes still count.
+    /// Removes a partition from the table and all lists, but doesn't subtract its sizes from the sums.
     pub(crate) fn remove(&self, id: PartitionId) {
         self.open.borrow_mut().remove(&id);
         self.eviction_order.borrow_mut().remove(id);

@@ -193,8 +193,8 @@ pub struct RecoveredSegment {
     pub max_timestamp: i64,
     /// The times that the segment's age counts from.
     pub times: SegmentTimes,
-    /// Set if the file was missing bytes and replay has written past them, so that its length no longer reveals the
-    /// damage.
+    /// Set if replay found the file too short or its side file damaged. Replay may have written past the missing bytes,
+    /// so that the file's length no longer reveals the damage.
     pub is_damaged: bool,
     /// The offsets that the segment's previous owner had found to be damaged.
     pub known_damage: Option<Range<Offset>>,

@@ -51,20 +51,21 @@ impl WriteBackQueue {
         }
     }
 
+    /// Takes the first partition out of the queue.
     pub(crate) fn next(&self) -> Option<PartitionId> {
         let id = self.queue.borrow_mut().pop_front()?;
         self.queued.borrow_mut().remove(&id);
         Some(id)
     }
 
-    /// Notes the size of a commit.
+    /// Adds a commit to the estimate of the journal's throughput, which sets the pace of spread write-backs.
     pub(crate) fn note_commit(&self, now: Instant, bytes: usize) {
         let (before, rate) = self.journal_rate.get().unwrap_or((now, 0.0));
         let kept = (1.0 - (now - before).div_duration_f64(SPREAD_PAUSE_MAX)).max(0.0);
         self.journal_rate.set(Some((now, rate * kept + bytes as f64 / SPREAD_PAUSE_MAX.as_secs_f64())));
     }
 
-    /// Notes a write into a segment.
+    /// Postpones the next spread write-back by the time that this write's `bytes` take at the allowed rate.
     pub(crate) fn note_write(&self, begun: Instant, bytes: u64) {
         let journal_rate = self.journal_rate.get().map_or(0.0, |(_, rate)| rate);
         let seconds = bytes as f64 / (SPREAD_FACTOR * journal_rate).max(SPREAD_BYTES_PER_SECOND_MIN);
@@ -78,7 +79,8 @@ impl WriteBackQueue {
         self.spread_until.get().filter(|until| *until > now)
     }
 
-    /// Queues or ranks a partition whose writable bytes have grown.
+    /// Queues a partition for write-back if it now has enough writable bytes for a large write. Otherwise ranks it by
+    /// those bytes, for `queue_biggest`.
     pub(crate) fn note_grown(&self, partition: &mut Partition) {
         let writable = partition.writable_bytes();
         if writable >= WRITE_BACK_BYTES_TARGET as u64 {

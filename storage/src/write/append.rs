@@ -110,7 +110,8 @@ pub(crate) fn check_batch(core: &Core, partition: &Partition, header: &BatchHead
     }
 }
 
-/// Copies a batch to the end of the log. Returns its journal entry, which the caller must queue at once.
+/// Copies a batch to the end of the log, which assigns its offsets and may roll the segment. Returns its journal entry,
+/// which the caller must queue immediately.
 #[inline]
 pub(crate) fn append_to_tail(
     core: &Core,
@@ -134,7 +135,8 @@ pub(crate) fn append_to_tail(
 }
 
 /// Checks a batch against its producer's epoch and sequence. Returns the first copy if it is a duplicate, and `None` if
-/// it must be appended, as a batch without a producer always is. May evict other producers to make room.
+/// it must be appended, as a transaction marker or a batch without a producer always is. Fails if the batch is
+/// rejected. May evict other producers to make room.
 ///
 /// A new batch is remembered under the journal's next index, so the caller must append it before anything else.
 pub(crate) fn admit_producer(

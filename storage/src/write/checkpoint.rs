@@ -16,8 +16,9 @@ use crate::state::partition::{Partition, Segment, align_up};
 /// Bytes that are copied in one turn.
 const SLICE_BYTES: usize = 1024 * 1024;
 
-/// Saves the state of every partition, and makes replay start after journal file `released_file`. Overwrites the older
-/// of two slots, so that a torn write leaves the previous checkpoint intact.
+/// Durably saves the state of every partition and replica set, and makes replay start after journal file
+/// `released_file`, but doesn't release any file. Overwrites the older of two slots, so that a torn write leaves the
+/// previous checkpoint intact. Uses the reserve on a full disk, while any other failed write or sync poisons the log.
 pub(crate) async fn write_checkpoint(core: &Rc<Core>, released_file: u64) -> Result<(), StorageError> {
     let _one_at_a_time = core.journal.checkpoint_turn().await;
     core.lifecycle.check_poison()?;

@@ -458,7 +458,8 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
 
 /// Updates the partition or replica set of an entry that has become durable, and fires its `done` signal if it has one.
 /// For batches, this advances the durable end, which makes them eligible for write-back, and visible to consumers if
-/// the partition is not replicated.
+/// the partition is not replicated. A carry unpins older journal files, a new log start takes effect, and a drop
+/// removes the partition from the shard.
 fn apply(core: &Rc<Core>, effect: EntryEffect) {
     // Only the entries of replica sets have no partition.
     let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file, effect.index) };

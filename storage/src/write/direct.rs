@@ -73,7 +73,8 @@ pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
 }
 
 /// Writes and syncs the planned batches into their segments, and then replaces their queued entries with references. If
-/// a write fails, its batches go through the journal as usual, so this only fails if the log is poisoned.
+/// the disk is full, a segment can't be opened or a partition has closed, those batches go through the journal as
+/// usual. Any other failed write or sync poisons the log, and this only fails if the log is poisoned.
 pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWrite>) -> Result<(), StorageError> {
     let written = Rc::new(RefCell::new(Vec::new()));
     let set_references = Rc::new(RefCell::new(BTreeMap::<u64, Vec<_>>::new()));
@@ -161,7 +162,8 @@ async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<Rep
     Ok(references)
 }
 
-/// Makes whole blocks durable in a segment, and the name of its file too.
+/// Writes whole blocks at `position` in a segment, creating it if necessary, and syncs them and the file's name. Leaves
+/// the side files to a later write-back.
 async fn write_synced(core: &Core, id: SegmentId, position: u64, parts: Slices) -> Result<(), StorageError> {
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
     let segment = core.open_segment(id).await?;

@@ -59,14 +59,14 @@ pub(crate) async fn reclaimer(core: Rc<Core>) {
     core.excess.leave();
 }
 
-/// Waits for more work. A batch that exceeds the cache signals neither its turn nor that it has become durable, and no
-/// append may follow it. So the wait is short while there is such a batch.
+/// Waits until the cache signals work. While this shard holds or awaits the turn for a batch that is larger than its
+/// cache, sleeps briefly instead, because nothing signals that the turn has come or that the batch is durable.
 async fn pause(core: &Core) {
     if core.excess.is_in_line() { core.shard.sleep(RETRY).await } else { core.cache.work.notified().await }
 }
 
 /// Pads the largest remainders (partial last blocks) to whole blocks, if remainders take too much memory. The largest
-/// waste the least. Returns the partitions that it chose, even those that could not be padded.
+/// waste the least. Where no padding fits, ends the segment instead. Returns the partitions that it chose.
 fn complete_blocks(core: &Core) -> Vec<PartitionId> {
     if !core.has_remainder_excess() {
         return Vec::new();
@@ -101,8 +101,8 @@ async fn release(core: &Rc<Core>, ids: Vec<PartitionId>) -> Result<(), StorageEr
     Ok(())
 }
 
-/// Writes back the partitions with the most writable bytes until half of the memory is in segments. Then syncs and
-/// evicts.
+/// Writes back the partitions with the most writable bytes, until these add up to half of the cache's memory or none
+/// are left. Then syncs all dirty segments, and evicts.
 async fn reclaim(core: &Rc<Core>) -> Result<(), StorageError> {
     let mut biggest: Vec<_> = core
         .partitions

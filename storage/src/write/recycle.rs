@@ -77,8 +77,8 @@ async fn checkpoint_direct_writes(core: &Rc<Core>) -> Result<(), StorageError> {
     write_checkpoint(core, core.journal.last_released_file()).await
 }
 
-/// Returns the newest file that the next recycling releases: the last one of the older half, or the last full one. It
-/// is the last full one if that is urgent, or if the partitions of the older half have too many remainders to carry.
+/// Returns the newest file that the next recycling releases, or `None` if no file is full. That is normally the last
+/// one of the older half, but the last full one if `is_urgent`, or if the older half has too many remainders to carry.
 fn recycling_target(core: &Core, is_urgent: bool) -> Option<u64> {
     let half = core.journal.recycling_target(false)?;
     let pending = pinned_by(core, half).into_iter().map(|partition| pending_bytes(&partition.borrow()));
@@ -106,7 +106,7 @@ fn pending_bytes(partition: &Partition) -> usize {
 pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
     // All passes share one budget for carries, so that recycling frees more space than it uses.
     let mut carry_bytes_left = core.config.carry_budget(core.journal.bytes_up_to(number));
-    // Partitions whose carry found no capacity. The next turn writes them back, even if its estimate says that they
+    // Partitions whose carry found no capacity. The next pass writes them back, even if its estimate says that they
     // fit.
     let mut refused = BTreeSet::new();
     if Mutation::RecycleBeforeCheckpoint.is_active() {
@@ -154,7 +154,7 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
     Ok(())
 }
 
-/// Partitions that still need the files to be released, and for which a sync alone is not enough.
+/// How one pass of recycling deals with the partitions that still need the files to be released.
 struct RecyclePlan {
     /// Partitions to be written back. Their remainders are carried afterwards.
     write_back: Vec<PartitionId>,
@@ -164,8 +164,8 @@ struct RecyclePlan {
 
 impl RecyclePlan {
     /// Chooses the smallest partitions to be carried, as many as fit beside the remainders of the others. A carried
-    /// byte is cheap, while writing and syncing a file for a few bytes is not. Partitions in `refused` are always
-    /// written back.
+    /// byte is cheap, while writing and syncing a file for a few bytes is not. A partition is always written back if it
+    /// is in `refused`, is too large for a carry, or has unsynced bytes before its active segment.
     fn of(pinned: &[SharedPartition], carry_bytes_left: u64, refused: &BTreeSet<PartitionId>) -> Self {
         let mut write_back = Vec::new();
         let mut small = Vec::new();
@@ -208,7 +208,7 @@ impl RecyclePlan {
 /// has unsynced bytes before its active segment.
 ///
 /// Returns the partitions that didn't fit into that budget or the journal, which the next pass writes back. If one of
-/// them has only a partial block left, tries to pad it, because write-back only takes whole blocks.
+/// them has only a partial block left, pads it or ends its segment, because write-back only takes whole blocks.
 async fn carry_forward(
     core: &Rc<Core>,
     pinned: &[SharedPartition],

@@ -37,7 +37,8 @@ const SPARE_FREE_FACTOR: u64 = 4;
 /// How long a partition keeps its spares after its last direct write.
 const SPARE_TIME: Duration = Duration::from_secs(2);
 
-/// See [`crate::Store::remove_replaced`].
+/// Writes a checkpoint, and then removes the files of the segments that compaction has replaced. Does nothing if there
+/// are none. See [`crate::Store::remove_replaced`].
 pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError> {
     let replaced = core.replaced.take();
     if replaced.is_empty() {
@@ -74,8 +75,8 @@ pub(crate) async fn remove_leaving(
     Ok(())
 }
 
-/// Deletes the files of a segment that no checkpoint refers to any more, though its data file may be kept as a spare.
-/// First settles any replicated direct writes into it, which may write a checkpoint.
+/// Deletes the files of a segment that no checkpoint refers to any more. Its data file is either kept as a spare, or
+/// usually freed in the background. First settles any replicated direct writes into it, which may write a checkpoint.
 ///
 /// The deletion only becomes durable with the next segment sync, so a power cut may bring the files back, in which case
 /// the next start deletes them again (`cleanup/strays.rs`).
@@ -90,8 +91,8 @@ pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Resu
     Ok(())
 }
 
-/// Turns an expired segment's data file into a spare if its partition will soon need another segment. Returns whether
-/// it did.
+/// Renames a deleted segment's data file to a spare, and returns whether it did. The segment must be expired and have
+/// no readers, its partition must want spares, and both the limit on spares and the free disk space must allow it.
 async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> bool {
     // A power cut may undo the rename. That is only harmless for a segment below the log start, because no later
     // segment can get the same name.
@@ -113,7 +114,7 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> 
 }
 
 /// Returns whether a partition benefits from spares. It does while it gets direct writes, because its producers then
-/// wait for segment syncs, which are much faster in a reused file.
+/// wait for segment syncs, which are much faster in a reused file. Always false on a full disk or a stopped store.
 fn wants_spares(core: &Core, id: PartitionId) -> bool {
     let direct_write_at = core.partitions.find(id).ok().and_then(|handle| handle.borrow().direct_write_at);
     direct_write_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME)
@@ -121,7 +122,8 @@ fn wants_spares(core: &Core, id: PartitionId) -> bool {
         && core.lifecycle.is_running()
 }
 
-/// Deletes the spares that are no longer needed. Errors are ignored, because the next start deletes any leftovers.
+/// Unlinks the spares that are no longer needed, and queues their blocks to be freed in the background. Errors are
+/// ignored, because the next start deletes any leftovers.
 pub(crate) async fn remove_spares(core: &Core) {
     while let Some(Spare { path, bytes, .. }) = core.segments.spares.take(|id| !wants_spares(core, id)) {
         let fs = core.shard.fs();
@@ -167,8 +169,9 @@ pub(crate) async fn remove_partition_files(
     Ok(())
 }
 
-/// Takes a segment out of the table of open segments, but keeps its file open so that it can be freed in steps. Returns
-/// `None` if there is no file or too many deleted segments are open, in which case unlinking frees it all at once.
+/// Takes a segment out of the table of open segments, and returns its open data file, so that the caller can free it in
+/// steps or keep it as a spare. Deletes nothing. Returns `None` if too many deleted segments are open, or on any I/O
+/// error, such as a missing file. The segment has left the table even then, and unlinking frees it all at once.
 async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     let open = core.segments.forget_one(id);
     if core.freeing.descriptor_count() >= (core.segments.open_max() / 8).max(DELETED_OPEN_MIN) {
@@ -186,8 +189,9 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     Some(DeletedSegment { file, bytes, open, _descriptor_guard: descriptor_guard })
 }
 
-/// Frees the blocks of deleted segments in small steps, so that commits don't stall behind the file system. Runs until
-/// the store stops, and then closes the remaining files, which frees them whole.
+/// Frees the blocks of deleted segments in small steps once they have no readers, so that commits don't stall behind
+/// the file system. Also deletes spares that are no longer needed. Runs until the store stops, and then closes the
+/// remaining files, which frees them whole.
 pub(crate) async fn freer(core: Rc<Core>) {
     let mut steps = StepSizes::default();
     while core.lifecycle.is_running() {
@@ -208,7 +212,8 @@ pub(crate) async fn freer(core: Rc<Core>) {
     while core.freeing.next().is_some() {}
 }
 
-/// Truncates a deleted file step by step. The last step's worth of blocks is freed when the file is closed.
+/// Truncates a deleted file step by step, and then closes it, which frees the rest. Closes it early if a truncation
+/// fails, the store is stopping or the disk is full.
 async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     let mut left = deleted.bytes;
     // If more is waiting to be freed than the disk has available, skip the pauses, because producers will soon need
@@ -235,7 +240,8 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     core.freeing.note_freed(left);
 }
 
-/// Gradually frees the unused end of a sealed segment's file, which a segment only has if it reused a spare.
+/// Gradually frees the unused end of a sealed segment's file, which a segment only has if it reused a spare. First
+/// settles any replicated direct writes into it, which may write a checkpoint. Gives up silently on an error.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
     if settle(&core, |direct| direct.location.segment(segment.id.arrival) == segment.id).await.is_err() {
         return;
@@ -261,6 +267,8 @@ struct StepSizes {
 }
 
 impl StepSizes {
+    /// Returns the next step's size: the smallest while producers are active, or else twice the last one, up to a
+    /// limit.
     fn next(&mut self, is_beside_appends: bool) -> u64 {
         let bytes_max = if is_beside_appends { STEP_BYTES } else { QUIET_STEP_BYTES };
         self.last_bytes = (2 * self.last_bytes).clamp(STEP_BYTES, bytes_max);

@@ -21,7 +21,7 @@ const BESIDE_APPENDS_BYTES: usize = 64 * 1024;
 pub(crate) struct SegmentWriter {
     core: Rc<Core>,
     segment: OpenSegment,
-    /// Bytes that the whole run has to rewrite.
+    /// Bytes that the whole compaction or repair has to rewrite. With a large backlog, we don't wait for gaps.
     backlog_bytes: u64,
     /// Bytes in the file.
     written: u64,
@@ -77,10 +77,12 @@ impl SegmentWriter {
         self.written + self.chunk.len() as u64
     }
 
-    /// Writes the buffered chunk as background work. The next chunk is smaller if producers are active.
+    /// Waits for a background turn, appends the buffered chunk to the file without syncing it, and records its
+    /// checksums and batches. The next chunk is smaller if producers are active.
     async fn write_chunk(&mut self) -> Result<(), StorageError> {
         if self.core.background.has_recent_appends() {
-            // A read and a write do not fit into one gap between commits.
+            // The caller has usually just read these batches from an old segment. That read and this write don't both
+            // fit into one gap between commits, so wait for the next gap.
             self.core.background.pause(Duration::ZERO, self.backlog_bytes).await;
         }
         let turn = self.core.background.turn().await;
@@ -95,6 +97,7 @@ impl SegmentWriter {
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
         self.segment.write_blocks(self.written, parts, Growth::Steps).await?;
+        // The batches' positions already count from the segment's first byte, so its start is 0.
         self.segment.note_blocks(self.written, &checksums, 0, &self.batches);
 
         self.core.background.spend(chunk.len() as u64);
@@ -103,7 +106,8 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Writes the remaining bytes and syncs the segment, but not its directory.
+    /// Pads the last block with zeros, writes it, trims the file's preallocated space, and syncs the segment, but not
+    /// its directory. The returned size excludes the zeros.
     pub(crate) async fn finish(mut self) -> Result<WrittenSegment, StorageError> {
         let bytes = self.bytes();
         if !self.chunk.is_empty() {

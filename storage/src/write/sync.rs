@@ -92,8 +92,9 @@ async fn sync_apart(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize) 
     core.with_space(async || core.segments.sync_directories().await).await
 }
 
-/// Syncs many segments with a single `syncfs` (`docs/design/journal.md`). That call also waits for other programs'
-/// dirty pages, so if it turns out to be slow, we sync segments individually for a while.
+/// Syncs many segments and all directories with a single `syncfs` (`docs/design/journal.md`). After an error, marks
+/// them as unsynced again. That call also waits for other programs' dirty pages, so if it turns out to be slow, we sync
+/// segments individually for a while.
 async fn sync_together(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>) -> Result<(), StorageError> {
     let file_system = core.segments.file_system().await?;
     let directories = core.segments.take_unsynced_directories();
@@ -143,8 +144,9 @@ async fn sync_file_system(
     Ok(())
 }
 
-/// Makes room in the table of open segments before another one is opened. A dirty segment has to be synced before it is
-/// closed, because a write error is only certain to be reported on the descriptor that did the write.
+/// Syncs and closes the least recently used segments if dirty ones fill the table of open segments, so that another one
+/// can be opened. They have to be synced first, because a write error is only certain to be reported on the descriptor
+/// that did the write.
 pub(crate) async fn free_slot_for_segment(core: &Rc<Core>) -> Result<(), StorageError> {
     if core.segments.crowding_out().is_empty() {
         return Ok(());
@@ -158,7 +160,8 @@ pub(crate) async fn free_slot_for_segment(core: &Rc<Core>) -> Result<(), Storage
     Ok(())
 }
 
-/// See [`crate::Store::limit_segment_descriptors`].
+/// Sets the limit on open segments from a number of file descriptors, and closes idle ones beyond it. Dirty ones may be
+/// synced and closed in the background. See [`crate::Store::limit_segment_descriptors`].
 pub(crate) fn limit_segment_descriptors(core: &Rc<Core>, descriptors: usize) {
     let has_surplus = core.segments.set_open_max(core.config.segments_open_with(descriptors));
     if has_surplus && core.lifecycle.is_running() && !core.segments.is_syncing() {

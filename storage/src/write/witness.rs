@@ -53,8 +53,9 @@ pub(crate) async fn witness_loop(core: Rc<Core>) {
     }
 }
 
-/// Writes and syncs the witness, unless nothing has changed. Overwrites the older of its two slots, so that a torn
-/// write leaves the newer one intact.
+/// Writes and syncs the witness, unless nothing has changed. `is_closed` records a clean shutdown. Overwrites the older
+/// of its two slots, so that a torn write leaves the newer one intact. Uses the reserve on a full disk, while any other
+/// failed write poisons the log.
 pub(crate) async fn write_witness(core: &Core, is_closed: bool) -> Result<(), StorageError> {
     let _one_at_a_time = core.witness.writing.acquire(1).await;
     core.lifecycle.check_poison()?;
@@ -94,8 +95,8 @@ fn current_witness(core: &Core, is_closed: bool) -> Witness {
     }
 }
 
-/// Returns the damage that fits into a slot. The first segment of each partition precedes all second ones, because the
-/// status counts partitions.
+/// Returns as many damaged segments as fit into a slot, leaving out those that merely differ from other replicas. Each
+/// partition's first segment precedes all second ones, so that as many damaged partitions as possible are recorded.
 fn damage_to_store(core: &Core) -> Vec<SegmentDamage> {
     let mut ranges = core.damaged_ranges();
     ranges.retain(|range| !range.is_only_distrusted());

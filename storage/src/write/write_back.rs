@@ -78,9 +78,10 @@ pub(crate) async fn write_back_task(core: Rc<Core>, rank: usize) {
     }
 }
 
-/// Writes every durable whole block of a partition into its segments. Returns the bytes written. There is one
-/// write-back per partition at a time: a second caller waits for the first and then writes the rest. After an error,
-/// the bytes that were not written stay in memory and in the journal. Must not be cancelled.
+/// Writes every durable whole block of a partition into its segments, without syncing them. Returns the bytes by which
+/// `written` advanced. There is one write-back per partition at a time: a second caller waits for the first and then
+/// writes the rest. After an error, the bytes that were not written stay in memory and in the journal. Must not be
+/// cancelled.
 pub(crate) async fn write_back_partition(core: &Rc<Core>, id: PartitionId) -> Result<u64, StorageError> {
     write_back(core, id, Timing::InTurn).await
 }
@@ -95,7 +96,8 @@ pub(crate) async fn write_back_and_sync(core: &Rc<Core>, id: PartitionId) -> Res
     core.to_the_end(work).await
 }
 
-/// Writes partitions back, at most `limit` at a time. A crowd of small ones goes first, with a limit of its own.
+/// Writes partitions back without syncing them, at most `limit` at a time. Unless the disk is full, a crowd of small
+/// ones goes first, with a limit of its own and regardless of `timing`.
 pub(crate) async fn write_back_partitions(
     core: &Rc<Core>,
     mut ids: Vec<PartitionId>,
@@ -136,7 +138,7 @@ async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<
     Ok(bytes)
 }
 
-/// Waits for the time of the next spread write-back, or until somebody waits for write-backs.
+/// Sleeps until the next spread write-back is due. Returns early once `may_spread` no longer holds.
 async fn pause(core: &Core) {
     let Some(end) = core.write_back.pause_end(core.shard.now()) else { return };
     while may_spread(core) && core.shard.now() < end {
@@ -155,8 +157,9 @@ fn is_pressed(core: &Core) -> bool {
     tasks_allowed(core) > 1 || core.permits.has_waiting()
 }
 
-/// Writes a partition's durable blocks piece by piece, until none are left or the partition closes. Returns the bytes
-/// by which `written` advanced, which include blocks that a direct write had already stored.
+/// Writes a partition's durable blocks piece by piece, until none are left or the partition closes. May sync other
+/// segments to make room for opening one, and starts trimming a reused file once its segment is complete. Returns the
+/// bytes by which `written` advanced, which include blocks that a direct write had already stored.
 async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timing) -> Result<u64, StorageError> {
     let mut total = 0;
     loop {

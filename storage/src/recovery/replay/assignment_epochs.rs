@@ -35,7 +35,7 @@ impl AssignmentEpochs {
                 continue;
             }
             *assignment_epochs.drops_ahead.entry(id).or_default() += 1;
-            // After an earlier drop, the checkpoint can only have a newer copy of the partition.
+            // If the drop preceded the checkpoint, any state that the checkpoint has is of a newer copy, and stays.
             if sequence > checkpoint.durable_sequence {
                 dropped.insert(id);
             }
@@ -49,8 +49,9 @@ impl AssignmentEpochs {
         (assignment_epochs, surviving)
     }
 
-    /// Advances past an entry, and returns whether it belongs to the partition's current copy. Call it once for each
-    /// partition entry, in journal order.
+    /// Counts the entry if it is a drop, or raises its partition's epoch if no drop is left. Returns whether the entry
+    /// belongs to the partition's current copy, which it doesn't if it is a drop, precedes one, or has an older epoch.
+    /// Call it once for each partition entry, in journal order.
     pub(super) fn advance_past(&mut self, header: &EntryHeader) -> bool {
         if let Some(count) = self.drops_ahead.get_mut(&header.partition)
             && *count > 0
@@ -66,11 +67,12 @@ impl AssignmentEpochs {
         header.assignment_epoch >= self.of(header.partition)
     }
 
-    /// Returns the last assignment epoch of a partition so far.
+    /// Returns a partition's highest assignment epoch so far, or the first epoch if we have seen none.
     pub(super) fn of(&self, id: PartitionId) -> AssignmentEpoch {
         self.last.get(&id).copied().unwrap_or(AssignmentEpoch::FIRST)
     }
 
+    /// Raises a partition's assignment epoch, but never lowers it.
     fn raise(&mut self, id: PartitionId, assignment_epoch: AssignmentEpoch) {
         if assignment_epoch > self.of(id) && !Mutation::DropIsReplayed.is_active() {
             self.last.insert(id, assignment_epoch);

@@ -17,7 +17,8 @@ use crate::state::partition::Slices;
 const PARTITIONS_PER_WRITE_BACK: usize = 64;
 const WRITE_BACKS_IN_FLIGHT_MAX: usize = 32;
 
-/// Writes every whole block of the tail into the last segment. The rest stays in the tail.
+/// Moves every whole block of the tail into the last segment, without syncing it. The rest stays in the tail. May first
+/// sync other segments, if too many are open.
 pub(super) async fn write_back_blocks(
     files: &SegmentFiles,
     partition: &mut ReplayedPartition,
@@ -47,7 +48,8 @@ pub(super) async fn write_back_all(
     Ok(())
 }
 
-/// Writes one partition's whole blocks without syncing them, and removes them from its tail.
+/// Writes the tail's whole blocks without syncing them, and moves them from the tail to the segment's valid bytes. On a
+/// full disk, releases the previous start's reserves to make room.
 async fn write_whole_blocks(files: &SegmentFiles, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
     let whole = partition.state.tail.len() / BLOCK * BLOCK;
     let open = last_segment(files, partition).await?;
@@ -66,7 +68,7 @@ async fn write_whole_blocks(files: &SegmentFiles, partition: &mut ReplayedPartit
     Ok(())
 }
 
-/// Opens the partition's last segment, after making room for it among the open files.
+/// Opens or creates the partition's last segment. First syncs other segments if too many are open.
 pub(super) async fn open_last(
     files: &SegmentFiles,
     partition: &ReplayedPartition,
@@ -75,12 +77,14 @@ pub(super) async fn open_last(
     last_segment(files, partition).await
 }
 
-/// Syncs the oldest open segments if too many are open, because a segment can only be closed once it is synced.
+/// Syncs the least recently used segments if dirty ones fill the table of open segments, so that opening the next one
+/// can close them.
 async fn sync_excess_segments(files: &SegmentFiles) -> Result<(), StorageError> {
     files.sync_at_start(files.crowding_out()).await
 }
 
-/// Opens the partition's last segment. The caller must have made room for it.
+/// Opens the partition's last segment, or creates it if it has no valid bytes. The caller must have made room for it
+/// with `sync_excess_segments`.
 async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Result<Rc<OpenSegment>, StorageError> {
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
     let id = SegmentId {
@@ -99,14 +103,16 @@ async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Re
     files.with_previous_reserves(async || files.get(id, extent).await).await
 }
 
-/// Extends the last segment's valid bytes by one block for each checksum. The blocks must already be in the file. Also
-/// hands the batches that start in them over to the segment, for its side files.
+/// Extends the last segment's valid bytes by one block for each checksum, and moves the batches that start in those
+/// blocks from `partition.batches` to the segment's index. Writes nothing, and leaves the tail alone. Marks the segment
+/// as damaged if its file is too short for the blocks, or if opening it found a flaw.
 pub(super) fn note_blocks(open: &OpenSegment, partition: &mut ReplayedPartition, checksums: &[u32]) {
     let segment = partition.state.segments.last_mut().expect("blocks belong to a segment");
     let end = segment.bytes + (checksums.len() * BLOCK) as u64;
     let count = partition.batches.partition_point(|batch| batch.position < end);
     let starting: Vec<_> = partition.batches.drain(..count).filter(|batch| batch.position >= segment.bytes).collect();
 
+    // The batches' positions already count from the segment's first byte, so its start is 0.
     open.note_blocks(segment.bytes, checksums, 0, &starting);
     segment.bytes = end;
     segment.is_damaged |= open.flaw.is_some() || open.allocated() < end;

@@ -67,7 +67,8 @@ pub(super) async fn apply(
     }
 }
 
-/// Appends a batch whose bytes are in the journal.
+/// Appends a batch whose bytes are in the journal to the tail, skipping whatever the segment's file already has. First
+/// rolls the segment if the batch is in a new one, which writes the old tail.
 async fn apply_data(
     files: &SegmentFiles,
     partition: &mut ReplayedPartition,
@@ -130,8 +131,10 @@ fn as_direct_write(
     Some(reference.into_direct_write(partial_block))
 }
 
-/// Appends batches whose whole blocks were written straight to the segment (row o). We only record the checksums of
-/// those blocks and never rewrite them, because a torn write would destroy the only copy.
+/// Appends batches whose whole blocks were written straight to the segment (row o), after writing back the tail that
+/// precedes them. We only record the checksums of those blocks and never rewrite them, because a torn write would
+/// destroy the only copy. If the file is too short and no repair is possible, sets `missing_direct_write` instead of
+/// failing.
 ///
 /// `head` holds the start of the first batch if it lies in a block that the direct write did not cover.
 async fn apply_direct_write(
@@ -195,7 +198,8 @@ async fn apply_direct_write(
     Ok(())
 }
 
-/// Applies a carry, which is a copy of the tail that was made so that older journal files could be recycled (row j).
+/// Applies a carry, which is a copy of the tail that was made so that older journal files could be recycled (row j). It
+/// replaces the tail from its position on and sets the end offset, unless the segment's file has all of it.
 async fn apply_carry(
     files: &SegmentFiles,
     partition: &mut ReplayedPartition,

@@ -36,8 +36,9 @@ pub(super) async fn can_apply(
     Ok(end.is_none_or(|end| end.offset == header.segment_base))
 }
 
-/// Truncates the log in memory to its last whole batch, and rolls the offsets, the leader epoch and the producers back
-/// to match. Returns the records that are or may be lost.
+/// Truncates the log in memory to its last whole batch, rolls the offsets, the leader epoch and the producers back to
+/// match, and completes the partition's state. If the log then ends below its log start, a repairable partition lowers
+/// the log start, while any other gets placeholder batches up to it. Returns the records that are or may be lost.
 ///
 /// `last_gap` is the first commit of the journal's last gap, or 0 if it has none.
 pub(super) async fn truncate(

@@ -77,7 +77,8 @@ impl ReplayedPartition {
         }
     }
 
-    /// Records what a fragment in commit `sequence` tells us, whether or not its entry will be applied.
+    /// Records what a fragment in commit `sequence` proves about the partition's end offset, and whether it begins a
+    /// carry. Call it even if its entry won't be applied.
     pub(super) fn note_fragment(&mut self, header: &EntryHeader, sequence: u64) {
         // Until we see its last fragment, an entry may never have been acknowledged, so it only proves its base offset.
         let end = if header.last_fragment { header.end_offset } else { header.base_offset };
@@ -138,6 +139,8 @@ impl ReplayedPartition {
         }
     }
 
+    /// Updates the last segment's times if the batch is in it, and the producer state unless that already has the
+    /// batch.
     fn note_append(&mut self, batch: &BatchHeader, segment_base: Offset, written_at_ms: i64, limits: ProducerLimits) {
         if let Some(segment) = self.state.segments.last_mut()
             && segment.base == segment_base

@@ -99,6 +99,7 @@ impl ReplayedSets {
                 }
             }
         }
+        // File number 0 says that the new journal has no copy, so its checkpoints must hold the entry.
         self.sets.entry(set).or_default().apply(write, 0);
         Ok(())
     }

@@ -10,23 +10,25 @@ use crate::format::witness::{self, Witness};
 use crate::state::partition::align_down;
 use crate::state::recovered::CutReport;
 
-/// An open journal file. Its size is rounded down to whole blocks.
+/// An open journal file.
 pub(super) struct ScanFile {
     pub(super) path: PathBuf,
     pub(super) file: File,
+    /// The file's size, rounded down to whole blocks.
     pub(super) bytes: u64,
 }
 
 /// A journal file that was cut short or removed.
 pub(super) struct TruncatedFile {
     pub(super) path: PathBuf,
-    /// The bytes of the whole blocks that are left.
+    /// The size of the whole blocks that are left, or 0 if the file is missing.
     pub(super) bytes: u64,
+    /// The size that the file's size mark records.
     expected_bytes: u64,
 }
 
 impl TruncatedFile {
-    /// Reports that the commits from `sequence` on may have been in the missing part.
+    /// Builds a report which says that the commits from `sequence` on may have been in the missing part.
     pub(super) fn report(&self, sequence: u64) -> CutReport {
         let Self { path, bytes, expected_bytes } = self;
         let detail = format!(
@@ -37,7 +39,8 @@ impl TruncatedFile {
     }
 }
 
-/// Reads a journal's witness. It holds no records, so we only warn if it is missing or damaged.
+/// Returns the newest valid slot of a journal's witness, or `None` if it has none, is missing, or is unreadable on the
+/// medium. It holds no records, so we only warn about those cases and about one damaged slot. Other I/O errors fail.
 pub(super) async fn read_witness(
     shard: &Shard,
     directory: &Path,
@@ -65,7 +68,8 @@ pub(super) async fn read_witness(
     }
 }
 
-/// Opens and syncs a journal's files, sorted by name. Also returns the files that are shorter than they should be.
+/// Opens and syncs a journal's files, sorted by name. Also returns the files that are missing or shorter than their
+/// size marks say. A short file is in both lists.
 pub(super) async fn open_files(
     shard: &Shard,
     directory: &Path,

@@ -42,8 +42,7 @@ impl Partition {
         self.coverage.front().map(|(file, _)| *file)
     }
 
-    /// Notes that journal file `number` holds this partition's bytes up to log position `end`. That pins all later
-    /// files too.
+    /// Pins journal file `number`, and with it all later ones, until the log is synced or carried up to position `end`.
     pub(crate) fn cover(&mut self, number: u64, end: u64) {
         while self.coverage.pop_back_if(|(file, _)| *file > number).is_some() {}
         match self.coverage.back_mut() {

@@ -32,7 +32,8 @@ pub(crate) struct WriteBackPiece {
 }
 
 impl Partition {
-    /// Returns the next piece of a segment file: durable whole blocks, at most `bytes_max` if they need a write.
+    /// Returns the next durable whole blocks after `written`, all in one segment, or `None` if there are none. They are
+    /// limited to `bytes_max`, unless a direct write has already stored them. Doesn't advance `written`.
     pub(crate) fn next_write_back(&self, bytes_max: usize) -> Option<WriteBackPiece> {
         let segment = self.segments.iter().find(|segment| align_up(segment.end) > self.written)?;
         let segment_limit = align_up(segment.end);
@@ -83,8 +84,8 @@ impl Partition {
         self.note_written_ahead(from..align_down(end), now);
     }
 
-    /// Notes that the segment file has the blocks that the batches in a range of log positions complete. Returns the
-    /// reference to them.
+    /// Notes that a direct write has stored the blocks that the batches at log positions `direct` complete, so that
+    /// write-back doesn't write them again. Returns the reference that replaces those batches in the journal.
     pub(crate) fn note_direct_write(&mut self, direct: Range<u64>, now: Instant) -> DirectWriteRef {
         assert!(direct.start >= self.durable, "a direct write precedes its commit");
         let from = align_down(direct.start);

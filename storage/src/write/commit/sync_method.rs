@@ -31,7 +31,8 @@ impl SyncMethod {
         if self.is_trial() { self.prefers_fdatasync } else { !self.prefers_fdatasync }
     }
 
-    /// Notes the time from the write of a commit until it was durable.
+    /// Notes the time from the write of a commit until it was durable. At the end of a trial, chooses the preferred
+    /// method again.
     pub(super) fn note(&mut self, took: Duration) {
         self.window.push(took);
         if self.window.len() < WINDOW {
@@ -53,6 +54,7 @@ impl SyncMethod {
         }
     }
 
+    /// Returns whether the current window tries the method that is not preferred.
     fn is_trial(&self) -> bool {
         self.windows_since_trial == if self.prefers_fdatasync { WINDOWS_FDATASYNC } else { WINDOWS_SELF_SYNCED }
     }

@@ -90,10 +90,12 @@ impl AdjacentBatches {
 /// Blocks in few large chunks, because some executors write each chunk on its own.
 struct AlignedCopy {
     chunks: Vec<TailChunk>,
+    /// Bytes that are still to be appended, which determine the size of the next chunk.
     bytes_left: usize,
 }
 
 impl AlignedCopy {
+    /// Copies `bytes` to the end, allocating chunks that count against the cache's budget.
     fn append(&mut self, mut bytes: &[u8], core: &Core) {
         while !bytes.is_empty() {
             if self.chunks.last().is_none_or(|chunk| chunk.remaining() == 0) {
