@@ -6,9 +6,9 @@ use ouzel_protocol::{ReplicaId, SetId};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Message, MessageType};
 
-/// The raft-rs type for each kind of message. raft-rs never handles inquiries, position requests or their responses,
-/// but they pass through its outgoing queue, so they borrow types that it would never send here. Receipts bypass it
-/// altogether.
+/// The raft-rs type for each kind of message. Inquiries, position requests and their responses are our own kinds, which
+/// raft-rs never handles. We still put them into its outgoing queue, so that they wait for the same flushes as its own
+/// messages, and there they borrow types that it would never send here. Receipts bypass it altogether.
 const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::Append, MessageType::MsgAppend),
     (RaftKind::AppendResponse, MessageType::MsgAppendResponse),
@@ -56,7 +56,9 @@ pub(super) fn to_raft(message: RaftMessage) -> Message {
 /// Converts a message from raft-rs, and leaves the fields that raft-rs doesn't know about for the caller to fill in.
 pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
     let Message { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = *message;
-    let kind = KINDS.iter().find(|(_, theirs)| *theirs == message.msg_type).expect("followers forward nothing").0;
+    // raft-rs would only send an unlisted type if a follower forwarded a proposal or a transfer request to its leader,
+    // but we only make those on the leader.
+    let kind = KINDS.iter().find(|(_, theirs)| *theirs == message.msg_type).expect("raft-rs sends only listed types").0;
     let snapshot = message.snapshot.as_ref().map(eraftpb::Snapshot::get_metadata).map(|metadata| Snapshot {
         index: metadata.index,
         term: metadata.term,
