@@ -13,6 +13,8 @@ pub(crate) mod replaced;
 mod side;
 mod spares;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod whole_end;
 
 use std::cell::{Cell, RefCell};

@@ -5,6 +5,7 @@
 mod age;
 mod codecs;
 mod copied;
+mod retries;
 mod returned;
 
 use std::cell::{Cell, RefCell};
