@@ -299,7 +299,12 @@ impl<'a> Cleaner<'a> {
         let old: Vec<SegmentId> = group.iter().map(|segment| segment.id(self.id)).collect();
         let replaced = written.and_then(|written| self.replace(group, new, &old, written, is_last));
         if !replaced.as_ref().is_ok_and(|written| written.bytes > 0) {
-            remove_segment_files(self.core, new).await?;
+            let removed = remove_segment_files(self.core, new).await;
+            if removed.is_err() && replaced.is_ok() {
+                // The old segments have already left the log, so their files must still be removed.
+                self.core.replaced.add(&old, 0);
+            }
+            removed?;
         }
         let written = replaced?;
         let bytes_before = group.iter().map(|segment| segment.end - segment.start).sum::<u64>();

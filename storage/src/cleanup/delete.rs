@@ -97,7 +97,12 @@ pub(crate) async fn remove_below_log_start(core: &Rc<Core>, handle: &SharedParti
             return Err(error);
         }
     }
-    remove_leaving(core, handle, &removed).await
+    let result = remove_leaving(core, handle, &removed).await;
+    if result.is_err() {
+        // The segments have left the log, so only the next removal of replaced segments can find them again.
+        core.replaced.add(&removed, 0);
+    }
+    result
 }
 
 /// See [`crate::Store::begin_assignment`].

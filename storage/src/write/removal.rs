@@ -51,11 +51,16 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
         return Err(error);
     }
 
-    for id in replaced {
+    for (index, &id) in replaced.iter().enumerate() {
         // The partition may have been dropped or moved to another shard in the meantime.
         let Ok(handle) = core.partitions.find(id.partition) else { continue };
         if handle.borrow().leaving.contains(&id) {
-            remove_leaving(core, &handle, &[id]).await?;
+            let removed = remove_leaving(core, &handle, &[id]).await;
+            if removed.is_err() {
+                // Put back this segment and the remaining ones, so that the next call retries them.
+                core.replaced.add(&replaced[index..], 0);
+                return removed;
+            }
         }
     }
     Ok(())
