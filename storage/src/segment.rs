@@ -79,6 +79,13 @@ struct SideFiles {
     index: Option<(File, PathBuf)>,
 }
 
+/// The rewrites of side files that a sync has taken on, and that are due again if it fails.
+#[derive(Clone, Copy, Default)]
+struct SideRewrites {
+    stale_index_bytes: u64,
+    has_damaged_side: bool,
+}
+
 /// Bytes of a segment as read from the disk.
 struct StoredBytes {
     buf: AlignedBuf,
@@ -118,6 +125,8 @@ pub(crate) struct OpenSegment {
     dirty: Cell<bool>,
     /// Set if a side file is damaged. The next sync of any partition then covers this segment.
     has_damaged_side: Cell<bool>,
+    /// The rewrites that the latest sync has taken on.
+    rewrites: Cell<SideRewrites>,
     max_timestamp: Cell<i64>,
     /// See [`SegmentExtent::is_repairable`].
     is_repairable: bool,
@@ -251,7 +260,7 @@ impl OpenSegment {
         let synced = self.sync_all().await;
         if synced.is_err() {
             // Nothing that was dirty is known to be durable, so the next sync must cover it again.
-            self.dirty.set(true);
+            self.mark_dirty();
         }
         synced
     }
@@ -266,21 +275,31 @@ impl OpenSegment {
         match self.write_sides().await {
             Ok(_) => Ok(Some(self.data.clone())),
             Err(error) => {
-                self.dirty.set(true);
+                self.mark_dirty();
                 Err(error)
             }
         }
     }
 
-    /// Marks the segment as dirty again, because the sync of the file system after
-    /// [`prepare_syncfs`](Self::prepare_syncfs) has failed.
+    /// Marks the segment as dirty again after a failed sync, including that of the file system after
+    /// [`prepare_syncfs`](Self::prepare_syncfs). The next sync repeats any rewrite of a stale or damaged side file.
     pub(crate) fn mark_dirty(&self) {
         self.dirty.set(true);
+        let rewrites = self.rewrites.take();
+        if let Some(side) = self.index_side.borrow_mut().as_mut() {
+            side.stale = side.stale.max(rewrites.stale_index_bytes);
+        }
+        if rewrites.has_damaged_side {
+            self.rewrite_check();
+        }
     }
 
     /// Writes the side file, and the index if that is worthwhile. Returns the files that must be synced.
     async fn write_sides(&self) -> Result<SideFiles, StorageError> {
-        self.has_damaged_side.set(false);
+        let has_damaged_side = self.has_damaged_side.replace(false);
+        let stale_index_bytes = self.index_side.borrow().as_ref().map_or(0, |side| side.stale);
+        self.rewrites.set(SideRewrites { stale_index_bytes, has_damaged_side });
+
         let check = self.check.borrow().to_bytes();
         let index = self.index.borrow().to_bytes();
         let mut check_side = self.check_side.take().expect("one sync at a time");

@@ -379,6 +379,7 @@ impl SegmentFiles {
             used: Cell::new(0),
             dirty: Cell::new(true),
             has_damaged_side: Cell::new(false),
+            rewrites: Cell::default(),
             max_timestamp: Cell::new(i64::MIN),
             is_repairable,
             missing: 0..0,

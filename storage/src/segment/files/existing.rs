@@ -48,6 +48,7 @@ impl SegmentFiles {
             used: Cell::new(valid_bytes),
             dirty: Cell::new(is_index_damaged),
             has_damaged_side: Cell::new(is_index_damaged),
+            rewrites: Cell::default(),
             max_timestamp: Cell::new(max_timestamp),
             is_repairable,
             missing: allocated..valid_bytes,
