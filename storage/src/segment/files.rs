@@ -405,7 +405,11 @@ impl SegmentFiles {
                 let created = created.during("create segment", path)?;
                 let spare = self.spares.take(|partition| partition == id.partition && id.generation == 0);
                 let Some(spare) = spare else { return Ok((created, 0)) };
-                if_there(fs.rename(&spare.path, path).await).during("reuse segment", path)?;
+                if let Err(error) = if_there(fs.rename(&spare.path, path).await) {
+                    // Keep track of the file, or it would take up space until the next start.
+                    self.spares.add(spare);
+                    return Err(StorageError::io("reuse segment", path, error));
+                }
                 tracing::debug!(path = %path.display(), "reusing the file of an expired segment");
             }
         }
