@@ -10,6 +10,7 @@ use ouzel_runtime::{AlignedBuf, Shard};
 use super::side::create_file;
 use super::{OpenSegment, SPARE_KIND, SegmentExtent, SegmentFiles, Spare, segment_path};
 use crate::config::{BLOCK, INDEX_INTERVAL_BYTES};
+use crate::error::StorageError;
 use crate::format::assignment_epoch::Arrival;
 use crate::format::check::SegmentId;
 use crate::format::index::{IndexMap, IndexSlot};
@@ -22,9 +23,14 @@ fn stale_index_slots_are_overwritten_by_the_retry_of_a_failed_sync() {
     for_each_fault(async |shard, disk, n| {
         let (_, segment) = open_with_stale_index(shard).await;
         disk.fail_op(n, Fault::Enospc);
-        drop(segment.sync().await);
+        let result = segment.sync().await;
         disk.heal();
 
+        // A file whose fdatasync has failed refuses everything from then on, so only other failures can be retried.
+        if matches!(result, Err(StorageError::Io { stage, .. }) if stage.starts_with("fdatasync")) {
+            assert!(segment.sync().await.is_err(), "operation {n} failed");
+            return;
+        }
         segment.sync().await.expect("synced");
         assert_eq!(durable_slot_count(disk), 0, "operation {n} failed");
     });
