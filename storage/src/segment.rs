@@ -68,7 +68,7 @@ pub(crate) fn segment_path(data_dir: &Path, id: SegmentId, kind: &str) -> PathBu
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Growth {
     /// In steps, ahead of the writes.
-    Steps,
+    Preallocate,
     /// Exactly as much as the write needs, because the disk is full or the rest of it belongs to others.
     Exact,
 }
@@ -199,7 +199,7 @@ impl OpenSegment {
         self.data.truncate(self.allocated.get()).await
     }
 
-    /// Allocates the file at least up to `end`. With `Growth::Steps`, allocates ahead if the disk has room.
+    /// Allocates the file at least up to `end`. With `Growth::Preallocate`, allocates ahead if the disk has room.
     async fn grow_to(&self, end: u64, growth: Growth) -> Result<(), StorageError> {
         let _one_at_a_time = self.growing.acquire(1).await;
         self.used.set(self.used.get().max(end));
@@ -208,7 +208,7 @@ impl OpenSegment {
             return Ok(());
         }
         let step = allocated.clamp(GROW_BYTES_MIN, GROW_BYTES_MAX).max(end - allocated);
-        if growth == Growth::Steps {
+        if growth == Growth::Preallocate {
             match self.data.allocate(allocated, step).await {
                 // The step is optional, only the piece itself must fit. Some file systems keep the space that they
                 // found before there was no more.

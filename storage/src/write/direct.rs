@@ -167,7 +167,7 @@ async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<Rep
 async fn write_synced(core: &Core, id: SegmentId, position: u64, parts: Slices) -> Result<(), StorageError> {
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
     let segment = core.open_segment(id).await?;
-    segment.write_blocks(position, parts, Growth::Steps).await?;
+    segment.write_blocks(position, parts, Growth::Preallocate).await?;
     if !Mutation::DirectWriteWithoutSync.is_active() {
         segment.sync_data().await?;
     }

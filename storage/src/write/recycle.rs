@@ -203,7 +203,7 @@ impl RecyclePlan {
     }
 }
 
-/// Copies the unsynced bytes of each open partition that still needs a file up to `number` into the journal again,
+/// Copies the unsynced bytes of each open partition that still needs a file up to `last_file` into the journal again,
 /// smallest first, and waits until they are durable. Deducts their cost from `carry_bytes_left`. Skips a partition that
 /// has unsynced bytes before its active segment.
 ///
@@ -212,42 +212,42 @@ impl RecyclePlan {
 async fn carry_forward(
     core: &Rc<Core>,
     pinned: &[SharedPartition],
-    number: u64,
+    last_file: u64,
     carry_bytes_left: &mut u64,
 ) -> Result<Vec<PartitionId>, StorageError> {
     let mut waits = Vec::new();
     let mut refused = Vec::new();
     let mut group_bytes = 0;
-    let mut smallest: Vec<_> = pinned.iter().collect();
-    smallest.sort_by_cached_key(|partition| pending_bytes(&partition.borrow()));
+    let mut smallest_first: Vec<_> = pinned.iter().collect();
+    smallest_first.sort_by_cached_key(|partition| pending_bytes(&partition.borrow()));
 
-    for partition in smallest {
-        if !partition.borrow().is_pinned_by(number) || partition.borrow().phase != Phase::Open {
+    for partition in smallest_first {
+        if !partition.borrow().is_pinned_by(last_file) || partition.borrow().phase != Phase::Open {
             continue;
         }
         let Some(entry) = QueuedEntry::carry(partition) else { continue };
-        let carried = entry.payload_bytes;
-        let bytes = EntryTotals::one(carried).bytes();
+        let payload_bytes = entry.payload_bytes;
+        let journal_bytes = EntryTotals::one(payload_bytes).bytes();
 
         // Never wait for a permit here, because the space may be what this very recycling has to free.
-        let is_reckless = Mutation::CarryWithoutCapacity.is_active();
-        let has_capacity = |_, bytes| is_reckless || core.has_journal_capacity(EntryTotals::one(bytes), 0);
-        let is_within = is_reckless || bytes <= *carry_bytes_left;
-        let permit = if is_within { core.permits.changes.take(carried, has_capacity) } else { None };
+        let ignores_limits = Mutation::CarryWithoutCapacity.is_active();
+        let has_capacity = |_, bytes| ignores_limits || core.has_journal_capacity(EntryTotals::one(bytes), 0);
+        let fits_budget = ignores_limits || journal_bytes <= *carry_bytes_left;
+        let permit = if fits_budget { core.permits.changes.take(payload_bytes, has_capacity) } else { None };
         let Some(permit) = permit else {
-            if carried <= REMAINDER_BYTES_MAX {
+            if payload_bytes <= REMAINDER_BYTES_MAX {
                 core.complete_block(&mut partition.borrow_mut());
             }
             refused.push(partition.borrow().id);
             continue;
         };
 
-        *carry_bytes_left = carry_bytes_left.saturating_sub(bytes);
-        group_bytes += carried;
+        *carry_bytes_left = carry_bytes_left.saturating_sub(journal_bytes);
+        group_bytes += payload_bytes;
         waits.push(core.journal.enqueue_signalled(entry, permit));
         core.metrics.count(|stats| {
             stats.carries += 1;
-            stats.carry_bytes += carried as u64;
+            stats.carry_bytes += payload_bytes as u64;
         });
 
         if group_bytes >= CARRY_GROUP_BYTES {

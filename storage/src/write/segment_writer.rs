@@ -96,7 +96,7 @@ impl SegmentWriter {
         let piece = chunk.slice(0..chunk.len());
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
-        self.segment.write_blocks(self.written, parts, Growth::Steps).await?;
+        self.segment.write_blocks(self.written, parts, Growth::Preallocate).await?;
         // The batches' positions already count from the segment's first byte, so its start is 0.
         self.segment.note_blocks(self.written, &checksums, 0, &self.batches);
 

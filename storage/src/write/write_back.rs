@@ -186,7 +186,7 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
         // A piece has no parts if a direct write has already put its blocks into the segment.
         if let Some(parts) = piece.parts {
             let write = async || {
-                let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
+                let growth = if core.space.is_full() { Growth::Exact } else { Growth::Preallocate };
                 segment.write_blocks(piece.position, parts.clone(), growth).await
             };
             core.write_back.note_write(core.shard.now(), bytes);

@@ -29,7 +29,7 @@ impl AssignmentEpochs {
         drops: &[(u64, PartitionId)],
     ) -> (Self, Vec<&'a PartitionCheckpoint>) {
         let mut assignment_epochs = Self::default();
-        let mut dropped = BTreeSet::new();
+        let mut dropped_after_checkpoint = BTreeSet::new();
         for &(sequence, id) in drops {
             if Mutation::DropIsReplayed.is_active() {
                 continue;
@@ -37,12 +37,15 @@ impl AssignmentEpochs {
             *assignment_epochs.drops_ahead.entry(id).or_default() += 1;
             // If the drop preceded the checkpoint, any state that the checkpoint has is of a newer copy, and stays.
             if sequence > checkpoint.durable_sequence {
-                dropped.insert(id);
+                dropped_after_checkpoint.insert(id);
             }
         }
 
-        let surviving: Vec<_> =
-            checkpoint.partitions.iter().filter(|stored| !dropped.contains(&stored.partition)).collect();
+        let surviving: Vec<_> = checkpoint
+            .partitions
+            .iter()
+            .filter(|stored| !dropped_after_checkpoint.contains(&stored.partition))
+            .collect();
         for stored in &surviving {
             assignment_epochs.raise(stored.partition, stored.assignment_epoch);
         }
