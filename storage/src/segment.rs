@@ -167,7 +167,7 @@ impl OpenSegment {
         self.data.fdatasync().await.during("fdatasync segment", &self.path)
     }
 
-    /// Makes the names of the data file and of its directory durable, unless an earlier call has done so.
+    /// Makes the directory entries of the data file and of its directory durable, unless an earlier call has done so.
     pub(crate) async fn sync_name(&self, fs: &Fs) -> Result<(), StorageError> {
         if !self.is_name_synced.get() {
             for directory in self.path.ancestors().skip(1).take(2) {

@@ -88,6 +88,8 @@ pub struct Checkpoint {
     /// Checksum of commit `replay_sequence - 1`; 0 if there was none.
     pub replay_previous_checksum: u32,
     pub replay_file: u32,
+    /// Sequence of the newest commit that was durable when the checkpoint was taken, or 0 if there was none. Recovery
+    /// uses it to tell corruption from a torn write (rule J4), and to see which drops the checkpoint already reflects.
     pub durable_sequence: u64,
     /// Every partition of the shard, each id once. Encoding sorts them.
     pub partitions: Vec<PartitionCheckpoint>,

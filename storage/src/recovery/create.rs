@@ -58,6 +58,8 @@ pub(crate) async fn create(
         Some(commits) => commits.min(overlap::COMMITS_IN_FLIGHT_MAX),
         None => overlap::measure(shard, &first).await?,
     };
+    // This only adds the file to the free ones. It needed no `begin_preparing_file`, because no task that could create
+    // another file is running yet.
     core.journal.finish_preparing_file(Some(first));
 
     shard.spawn(commit_loop(core.clone(), commits_in_flight_max));
@@ -69,12 +71,16 @@ pub(crate) async fn create(
     shard.spawn(reclaimer(core.clone()));
     shard.spawn(freer(core.clone()));
 
+    // Open the handle for `syncfs` now rather than on first use, because it only reports write failures that happen
+    // after it was opened. `core.segments` keeps it.
     core.segments.file_system().await?;
     carry_tails(&core).await?;
     with_all_reserves(&core, async || write_checkpoint(&core, core.journal.last_released_file()).await).await?;
     sync_dir(shard, &data_dir.join("journals")).await?;
 
-    // Padding can end a segment, and a tail whose segment has ended gets no carry. So it had to wait for the carries.
+    // Allow padding only now that every tail is in the new journal. The reclaimer ends a segment where no padding fits,
+    // and `carry_tails` would have skipped that tail, because a carry only covers the active segment. Recycling may end
+    // a segment earlier, but only in a partition that pins a file of the new journal, so its carry is already queued.
     core.may_pad.set(true);
     match core.fill_reserve().await {
         // We start anyway. On a full disk, the shard rejects appends but still serves reads and deletions.

@@ -106,7 +106,8 @@ pub(crate) struct BatchPlacement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Open,
-    /// The assignment epoch is not durable yet, or it ends. The partition accepts nothing.
+    /// The partition accepts no changes, either because it is new and its assignment epoch is not durable yet, or
+    /// because it is being dropped or transferred to another shard.
     Closed,
 }
 

@@ -162,8 +162,8 @@ async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<Rep
     Ok(references)
 }
 
-/// Writes whole blocks at `position` in a segment, creating it if necessary, and syncs them and the file's name. Leaves
-/// the side files to a later write-back.
+/// Writes whole blocks at `position` in a segment, creating it if necessary, and syncs them and the file's directory
+/// entry. Leaves the side files to a later write-back.
 async fn write_synced(core: &Core, id: SegmentId, position: u64, parts: Slices) -> Result<(), StorageError> {
     let bytes: usize = parts.iter().map(|part| part.len()).sum();
     let segment = core.open_segment(id).await?;

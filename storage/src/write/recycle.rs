@@ -204,11 +204,14 @@ impl RecyclePlan {
 }
 
 /// Copies the unsynced bytes of each open partition that still needs a file up to `last_file` into the journal again,
-/// smallest first, and waits until they are durable. Deducts their cost from `carry_bytes_left`. Skips a partition that
-/// has unsynced bytes before its active segment.
+/// smallest first, and waits until they are durable. Deducts their cost from `carry_bytes_left`.
 ///
 /// Returns the partitions that didn't fit into that budget or the journal, which the next pass writes back. If one of
 /// them has only a partial block left, pads it or ends its segment, because write-back only takes whole blocks.
+///
+/// Skips two kinds of partition without returning them. One with unsynced bytes before its active segment can't be
+/// carried, so the next pass's [`RecyclePlan`] writes it back. A closed one is neither carried nor written back, so
+/// [`recycle`] repeats its passes until that partition has left the shard or no longer needs the files.
 async fn carry_forward(
     core: &Rc<Core>,
     pinned: &[SharedPartition],

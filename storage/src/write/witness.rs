@@ -16,7 +16,9 @@ use crate::format::witness::{DAMAGE_COUNT_MAX, FILE_BYTES, FILE_NAME, SegmentDam
 /// The longest that a steady stream of changes can postpone a write, as a multiple of `witness_after_ms`.
 const BUSY_DELAY_FACTOR: u32 = 10;
 
-/// Creates the file with both slots, and syncs it. The caller syncs its directory.
+/// Creates the journal's witness, a separate file that records how far the journal is durable, so that recovery can
+/// tell corruption in the last commits from a torn write (rule J4). Fills both slots and syncs the file. The caller
+/// syncs its directory.
 pub(crate) async fn create_witness(core: &Core) -> Result<(), StorageError> {
     let path = path_of(core);
     let witness = current_witness(core, false);

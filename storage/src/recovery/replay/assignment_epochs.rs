@@ -22,8 +22,8 @@ pub(super) struct AssignmentEpochs {
 }
 
 impl AssignmentEpochs {
-    /// Counts the journal's `drops`, each given with its commit sequence. Also returns the checkpoint's partitions that
-    /// were not dropped after the checkpoint was taken.
+    /// Counts the journal's `drops`, each given with its commit sequence, and seeds the epochs from the checkpoint's
+    /// partitions that were not dropped after it was taken. Also returns those partitions.
     pub(super) fn new<'a>(
         checkpoint: &'a Checkpoint,
         drops: &[(u64, PartitionId)],
