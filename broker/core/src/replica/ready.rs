@@ -54,7 +54,11 @@ impl Replica {
         if let Some(leadership) = &self.leadership {
             leadership.hand_over_if_drained(&mut self.raw_node, self.elections.is_fit);
         }
+        self.update_min_matched();
+    }
 
+    /// Recomputes `min_matched`, the index up to which every replica has the log, from the leader's view of them.
+    fn update_min_matched(&mut self) {
         // raft-rs reports 0 for a replica that hasn't responded in this term, but that replica still has the entries
         // that the previous leader saw there.
         let matched = self.raw_node.raft.prs().iter().map(|(_, progress)| progress.matched);
