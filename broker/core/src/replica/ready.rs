@@ -50,7 +50,9 @@ impl Replica {
             self.leadership = Some(Leadership::new(term, self.last(), self.elections.records_differ));
         }
 
-        self.elections.note_leader(self.config.id, 0);
+        // The lease is a follower's promise not to vote while its leader is alive, so the leader itself needs none.
+        let lease_ticks = 0;
+        self.elections.note_leader(self.config.id, lease_ticks);
         if let Some(leadership) = &self.leadership {
             leadership.hand_over_if_drained(&mut self.raw_node, self.elections.is_fit);
         }
