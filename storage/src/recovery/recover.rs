@@ -201,8 +201,8 @@ fn damaged_journal(scan: &JournalScan, directory: PathBuf, continued_sets: BTree
 }
 
 /// Adds the partitions of one journal and their losses. If a shard transfer has left a partition in two journals, the
-/// later assignment wins. We discard the loss of the earlier one too, because the old shard had synced all of its
-/// records to segments before it released the partition (rule J16).
+/// later assignment wins. Records that are missing from the earlier one are not lost, because the old shard had synced
+/// them to segments before it released the partition (rule J16).
 fn merge_partitions(
     partitions: &mut BTreeMap<PartitionId, RecoveredPartition>,
     lost: &mut Vec<LostRecords>,
@@ -220,7 +220,8 @@ fn merge_partitions(
                 partitions.insert(id, recovered);
             }
             Some(Ordering::Less) => replayed_lost.retain(|loss| loss.partition != id),
-            // The transfer count has saturated, so either state may be the current one, and both losses count.
+            // The epoch stops growing after 255 shard transfers, so we can't tell which state is current. We keep the
+            // first, and report the losses of both.
             Some(Ordering::Equal) => {}
         }
     }

@@ -145,11 +145,12 @@ impl JournalScan {
 
     /// Returns the accepted commits with their bytes, in order.
     pub(crate) fn commits(&self) -> impl Stream<Item = (&CommitRef, Result<AlignedBuf, StorageError>)> + Unpin {
-        stream::iter(&self.accepted).map(async |commit| (commit, self.read(commit).await)).buffered(READS_IN_FLIGHT)
+        stream::iter(&self.accepted).map(async |commit| (commit, self.reread(commit).await)).buffered(READS_IN_FLIGHT)
     }
 
-    /// Reads an accepted commit again, and verifies that it has not changed since the scan.
-    async fn read(&self, commit: &CommitRef) -> Result<AlignedBuf, StorageError> {
+    /// Reads an accepted commit again, and verifies that it has not changed since the scan. A repaired commit comes
+    /// from memory instead, because the file is still damaged.
+    async fn reread(&self, commit: &CommitRef) -> Result<AlignedBuf, StorageError> {
         if let Some(repaired) = &commit.repaired {
             let mut buf = AlignedBuf::zeroed(repaired.len());
             buf.copy_from_slice(repaired);

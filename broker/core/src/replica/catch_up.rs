@@ -142,8 +142,8 @@ impl CatchUp {
     }
 
     /// Notes that the follower was sent records for its current round, and does nothing if no round is running. A first
-    /// round can take hours, so we don't wait for its end: this may start a throttle once the follower has been losing
-    /// ground for [`STEADY_MS`].
+    /// round can take hours, so we don't wait for its end: this may start a throttle once the round has run for
+    /// [`STEADY_MS`] and producers have appended more than we have sent.
     pub(super) fn note_sent(&mut self, bytes: u64, now: Sample) {
         let Some(round) = &mut self.round else { return };
         if round.installed_ms.is_some() {

@@ -63,7 +63,7 @@ impl Replica {
             self.crash = None;
         } else if self.leadership.is_some() {
             self.crash = None;
-            self.promises.loss = Some(EarlyAckLoss::ElectedAfterWait);
+            self.promises.loss = Some(EarlyAckLoss::ElectedAfterTimeout);
         }
     }
 

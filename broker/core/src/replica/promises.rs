@@ -5,8 +5,9 @@ use super::log::Log;
 /// A sign that records may have been lost after they were acknowledged early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlyAckLoss {
-    /// This replica crashed, and was elected after it had given up waiting for the other voters (rule G35).
-    ElectedAfterWait,
+    /// This replica crashed, and was elected after its wait had timed out. It had not caught up with a voter that did
+    /// not crash, nor with all voters, either of which would have been enough (rule G35).
+    ElectedAfterTimeout,
     /// A leader has overwritten this many entries that the replica had promised to keep.
     Discarded(usize),
 }

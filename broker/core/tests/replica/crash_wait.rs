@@ -94,7 +94,7 @@ fn a_survivor_that_arrives_after_the_wait_reports_the_entries_that_it_discards()
         }
         set.tick(WAIT_TICKS + ELECTION_TICKS_MAX);
         let leader = set.leader().expect("the wait has a time limit");
-        assert_eq!(set.take_early_ack_loss(leader), Some(EarlyAckLoss::ElectedAfterWait));
+        assert_eq!(set.take_early_ack_loss(leader), Some(EarlyAckLoss::ElectedAfterTimeout));
 
         set.heal();
         set.tick(10);

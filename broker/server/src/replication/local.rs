@@ -271,12 +271,13 @@ impl LocalReplica {
         }
     }
 
-    /// Logs a warning if the replica has found since the last call that early acknowledged records may be lost.
+    /// Logs a warning if the replica has found since the last call that records which were acknowledged early may be
+    /// lost.
     fn log_early_ack_loss(&self) {
         let set = self.config.set.0;
         let loss = self.replica.borrow_mut().take_early_ack_loss();
         match loss {
-            Some(EarlyAckLoss::ElectedAfterWait) => tracing::warn!(
+            Some(EarlyAckLoss::ElectedAfterTimeout) => tracing::warn!(
                 set,
                 "a crashed replica became the leader after it gave up waiting for the other replicas: records that \
                  were acknowledged early (ouzel.durability=replicated) may be lost"

@@ -143,7 +143,7 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
                 Err(error) => local.fail(&error),
             },
             (None, Some(offer)) => {
-                let is_copied = restore(&local, &*machine, offer).await;
+                let is_copied = restore_snapshot(&local, &*machine, offer).await;
                 local.event(|replica| replica.end_snapshot_offer(is_copied));
             }
             (None, None) => local.has_committed.notified().await,
@@ -154,13 +154,14 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
 /// Copies the state that a snapshot stands for, and returns whether that succeeded. On failure, it records the error
 /// for [`LocalReplica::catch_up_error`] and sleeps for [`RETRY_PAUSE`] before it returns, but does not retry, because
 /// the leader will offer another snapshot. Success clears the recorded error.
-async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage) -> bool {
+async fn restore_snapshot(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage) -> bool {
     let set = offer.set.0;
     let leader = offer.from.node();
     let started = local.shard.now();
     let Some(snapshot) = offer.snapshot else { return false };
 
-    // We prefer the leader, but fall back on the other replicas in case its copy is damaged.
+    // The leader says what to copy. The other replicas supply any records that it fails to deliver, for example
+    // because its copy is damaged.
     let mut sources = vec![leader];
     sources.extend(local.links.borrow().keys().filter(|node| **node != leader));
     let restored = machine.restore(&sources, &snapshot).await;
