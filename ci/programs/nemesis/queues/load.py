@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import functools
 import itertools
+import math
 import os
 import random
 import threading
@@ -55,6 +56,8 @@ TURN_S = 0.6
 # Time after the first resets of a firewall in which a deposed leader may have its lease (rule G22).
 DECEIVED_S = 1
 WITHIN_S, LOOK_S = 90, 0.5
+# A backlog that has outlasted WITHIN_S must shrink in each period of this length.
+STALL_S = 15
 
 
 class Queues:
@@ -97,12 +100,24 @@ class Queues:
             try:
                 yield
                 self.draining.set()
-                if reason := until(None, self.unfinished, WITHIN_S, LOOK_S):
-                    self.history.note("queues", f"{WITHIN_S} s after the last job: {reason}")
+                if reason := self.wait_until_drained():
+                    self.history.note("queues", f"no progress for {STALL_S} s, long after the last job: {reason}")
             finally:
                 self.draining.set()
                 self.ending.set()
             supervisor.result()
+
+    def wait_until_drained(self):
+        """Returns what is still unfinished once the queues have stopped shrinking, or None if they are empty.
+
+        Faults can turn hundreds of jobs into suspects, which arrive one at a time, so no fixed time is always enough.
+        """
+        reason = until(None, self.unfinished, WITHIN_S, LOOK_S)
+        previous_lag = math.inf
+        while reason and (lag := total_lag(self.cluster)) < previous_lag:
+            previous_lag = lag
+            reason = until(None, self.unfinished, STALL_S, LOOK_S)
+        return reason
 
     def expect_progress(self):
         """Waits for a confirmed acknowledgement in each share partition. A later restart would hide one that is stuck."""
@@ -297,6 +312,10 @@ def progress(cluster, group):
     topics = [{"TopicName": TOPIC, "Partitions": range(load.PARTITIONS)}]
     response = ask_coordinator(cluster, "DescribeShareGroupOffsets", 1, Groups=[{"GroupId": group, "Topics": topics}])
     return list(zip(schemas.values(response, "StartOffset"), schemas.values(response, "Lag")))
+
+
+def total_lag(cluster):
+    return sum(lag for group in GROUPS for _, lag in progress(cluster, group))
 
 
 def backlog(cluster, group):
