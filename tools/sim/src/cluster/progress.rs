@@ -1,5 +1,5 @@
-//! Checks that a cluster works while a fault lasts, if the fault leaves a majority. The clients of each healthy node must
-//! create a topic, get producer ids, and write and read at the leaders that this node names.
+//! Checks that a cluster works while a fault lasts, if the fault leaves a majority. The clients of each healthy node
+//! must create a topic, get producer ids, and write and read at the leaders that this node names.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
