@@ -1,6 +1,6 @@
 """The counts of the programs in ci/. Every program ends with the line `N passed, N failed, N skipped`.
 
-A skipped check fails the suite, unless the machine lacks a privilege for it or the caller passes `--allow-skips`.
+A skipped check fails the suite, unless the machine cannot run it or the caller passes `--allow-skips`.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ OVERRUN = 124
 ALLOW_SKIPS = "CI_ALLOW_SKIPS"
 LINE = re.compile(r"^(\d+) passed, (\d+) failed, (\d+) skipped$", re.MULTILINE)
 # The line that `Results.excuse` prints.
-EXCUSE_LINE = re.compile(r"^  skipped (\d+), for lack of a privilege: ", re.MULTILINE)
+EXCUSE_LINE = re.compile(r"^  skipped (\d+), because of this machine: ", re.MULTILINE)
 # A test that runs its own binary again with a filter prints such a line as well. Those lines have tests that were
 # filtered out.
 CARGO_LINE = re.compile(
@@ -39,7 +39,7 @@ NEXTEST_LINE = re.compile(r"^ *Summary \[.*\] (?:\d+/)?(\d+) tests? run: (\d+) p
 class Results:
     def __init__(self):
         self.passed = self.failed = self.skipped = 0
-        # The skipped checks for which the machine lacks a privilege.
+        # The skipped checks that the machine cannot run.
         self.excused = 0
         # Several threads may add results.
         self.lock = threading.RLock()
@@ -65,8 +65,8 @@ class Results:
         self.add(skipped=count)
 
     def excuse(self, why, count=1):
-        """Skips checks for which the machine lacks a privilege, such as root. These do not fail the suite."""
-        print(f"  skipped {count}, for lack of a privilege: {why}")
+        """Skips checks that the machine cannot run, for example without root. These do not fail the suite."""
+        print(f"  skipped {count}, because of this machine: {why}")
         self.add(skipped=count, excused=count)
 
     def add_command(self, title, status, _output):
@@ -104,7 +104,7 @@ class Results:
         """Adds a failure if there is none, and a check was skipped without an excuse."""
         if self.skipped > self.excused and not self.failed and not os.environ.get(ALLOW_SKIPS):
             self.fail(
-                f"{self.skipped - self.excused} skipped, although no privilege is lacking; --allow-skips accepts this"
+                f"{self.skipped - self.excused} skipped, although the machine can run them; --allow-skips accepts this"
             )
 
     def end(self):

@@ -1,5 +1,5 @@
-"""The pytest plugin that keeps a run from passing or failing by accident. A skip fails unless the machine lacks a
-privilege, timed tests refuse to run beside others, and the last line is `N passed, N failed, N skipped`.
+"""The pytest plugin that keeps a run from passing or failing by accident. A skip fails unless the machine cannot run
+the test, timed tests refuse to run beside others, and the last line is `N passed, N failed, N skipped`.
 """
 
 import os
@@ -8,11 +8,11 @@ import pytest
 
 from harness.results import ALLOW_SKIPS, Results
 
-EXCUSE = "Skipped: lacks a privilege: "
+EXCUSE = "Skipped: because of this machine: "
 
 
 def excuse(why):
-    """Skips a test for which the machine lacks a privilege, such as root. Such a skip does not fail the run."""
+    """Skips a test that the machine cannot run, for example without root. Such a skip does not fail the run."""
     pytest.skip(EXCUSE.removeprefix("Skipped: ") + why)
 
 

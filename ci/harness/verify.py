@@ -2,14 +2,24 @@
 
 import subprocess
 
+from harness.verdict import excuse
+
 # Time limit for a run that hangs, and the addition for each round. Tests use it in place of the fixed limit of pytest.
 RUN_S_MAX, ROUND_S_MAX = 900, 60
 
 
 def expect_pass(testbed, rounds, seed, *flags):
-    """Fails unless every round runs and passes. Returns the output."""
+    """Fails unless every round runs and passes. Returns the output.
+
+    Skips the test if btrfs cannot mount itself after a power cut, because the broker then never gets to recover. That
+    is a bug in the kernel (docs/design/disk-faults.md), and the rounds before it have passed their checks.
+    """
     status, output = run(testbed, rounds, seed, *flags)
-    assert status == 0, failure_in(output) or f"ouzel bench verify ended with {status}"
+    failure = failure_in(output)
+    if "btrfs" in flags and "did not come back after a power cut" in failure and "cannot mount" in failure:
+        excuse(f"this kernel's btrfs could not replay its own log: {failure}")
+
+    assert status == 0, failure or f"ouzel bench verify ended with {status}"
     assert f"{rounds} passed, 0 failed, 0 skipped" in output.splitlines(), "some rounds did not run"
     return output
 

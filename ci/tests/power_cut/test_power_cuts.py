@@ -40,8 +40,10 @@ def test_a_real_broker_and_its_bucket_survive_power_cuts(testbed, vdisk_program,
     )
 
 
+# We don't promise this on btrfs, which loses synced writes after a failed flush even without ouzel. Its full disk is
+# tested in ci/tests/shortage/test_btrfs.py.
 @pytest.mark.timed
 @only_if(lambda options: options.long)
-@on_each_file_system
+@pytest.mark.parametrize("file_system", ["ext4", pytest.param("xfs", marks=pytest.mark.slow)])
 def test_a_real_broker_survives_a_failed_flush_and_a_full_disk(testbed, vdisk_program, file_system, seed):
     verify.expect_pass(testbed, 2, seed, "--vdisk", vdisk_program, "--file-system", file_system, "--faults")
