@@ -210,15 +210,17 @@ impl Journal {
         entry.checksum = None;
     }
 
-    /// Replaces the queued entries of finished direct writes with their references, counts their bytes towards the next
-    /// checkpoint, and wakes the recycler. Each reference takes the place of its direct write's first entry. The index
-    /// of any other entry passes to the entry before it, so it is durable no earlier than the reference.
-    pub(crate) fn refer_to(&self, written: Vec<(DirectWrite, DirectWriteRef)>) {
+    /// Replaces the queued batches of each finished direct write with one reference, which takes the place of the first
+    /// batch. Also counts their bytes towards the next checkpoint, and wakes the recycler, which writes it when it is
+    /// due.
+    pub(crate) fn replace_with_references(&self, written: Vec<(DirectWrite, DirectWriteRef)>) {
         let state = &mut *self.state.borrow_mut();
-        let mut merged = Vec::new();
+        // The index and the sync deadline of each batch that is now covered by a reference.
+        let mut removed = Vec::new();
         for (direct, reference) in written {
-            let sync_within_ms =
-                direct.indexes.iter().map(|index| state.queue[state.position_of(*index)].entry.sync_within_ms).min();
+            let deadline_of = |index: &u64| state.queue[state.position_of(*index)].entry.sync_within_ms;
+            let sync_within_ms = direct.indexes.iter().map(deadline_of).min();
+            removed.extend(direct.indexes[1..].iter().map(|index| (*index, deadline_of(index))));
             let first = state.position_of(direct.indexes[0]);
 
             let body = Bytes::from(reference.encode());
@@ -242,20 +244,23 @@ impl Journal {
                 done: None,
                 ..*entry
             };
-            merged.extend_from_slice(&direct.indexes[1..]);
         }
 
-        // Remove the run's other entries. Producers still wait for their indexes, so the preceding entry takes each one
-        // over, and the removed entry is then recognized by an index that is no longer new.
-        merged.sort_unstable();
-        let mut merged = merged.into_iter().peekable();
+        // Remove the other batches of each run. Their producers still wait for their indexes, so we renumber the
+        // nearest remaining entry before each one: if 6 and 7 are removed, entry 5 becomes 7. That entry may belong to
+        // another partition, but it is never ahead of the reference, so no batch is acknowledged too early. After
+        // renumbering, the entries to remove are those whose index is at most `kept_index`.
+        removed.sort_unstable();
+        let mut removed = removed.into_iter().peekable();
         let mut kept_index = 0;
         state.queue.retain_mut(|indexed| {
             if indexed.index <= kept_index {
                 return false;
             }
-            while let Some(next) = merged.next_if_eq(&(indexed.index + 1)) {
-                indexed.index = next;
+            while let Some((index, sync_within_ms)) = removed.next_if(|(index, _)| *index == indexed.index + 1) {
+                indexed.index = index;
+                // The producer now waits for this entry, which may go into a later commit than the reference.
+                indexed.entry.sync_within_ms = indexed.entry.sync_within_ms.min(sync_within_ms);
             }
             kept_index = indexed.index;
             true

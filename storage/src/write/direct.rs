@@ -118,7 +118,7 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
     for (journal_index, references) in set_references.take() {
         core.journal.refer_to_replicated(journal_index, references);
     }
-    core.journal.refer_to(written.take());
+    core.journal.replace_with_references(written.take());
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use ouzel_protocol::{Durability, Offset, PartitionId};
 use ouzel_runtime::sim::{Fault, OpClass, SimDisk};
 use ouzel_storage::{PartitionConfig, StorageError, StoreConfig};
 
-use crate::crowds::{append, live, try_append};
+use crate::crowds::{append, live, try_append, try_append_bytes};
 
 const PARTITION: PartitionId = PartitionId(0);
 
@@ -33,6 +33,25 @@ fn a_written_batch_is_hidden_until_its_fsync_which_ends_within_the_flush_interva
         assert_eq!(store.offsets(PARTITION).expect("open").high_watermark, Offset(21));
     });
     live(&disk, 2, &config(), 1, async |_, store| assert_eq!(store.end_offset(PARTITION).expect("open"), Offset(21)));
+}
+
+#[test]
+fn a_direct_write_does_not_wait_for_the_flush_interval_of_other_partitions() {
+    const OTHERS: u64 = 100;
+    live(&SimDisk::new(1), 1, &StoreConfig::for_shard(64 << 20, 64 << 20), 1 + OTHERS, async |shard, store| {
+        let written =
+            PartitionConfig { durability: Durability::Written, flush_interval_ms: 10_000, ..Default::default() };
+        (1..=OTHERS).for_each(|id| store.set_config(PartitionId(id), written.clone()).expect("open"));
+
+        // The two large batches become one direct write, and the ones between them need more than one commit.
+        let large = (PARTITION, 300_000);
+        let batches = [large].into_iter().chain((1..=OTHERS).map(|id| (PartitionId(id), 15_000))).chain([large]);
+        let began = shard.now();
+        let acks = join_all(batches.map(|(id, bytes)| try_append_bytes(store, id, bytes))).await;
+
+        assert!(acks.iter().all(Result::is_ok), "{acks:?}");
+        assert!(shard.now() - began < Duration::from_secs(1), "{:?}", shard.now() - began);
+    });
 }
 
 #[test]

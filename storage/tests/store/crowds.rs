@@ -51,9 +51,15 @@ pub(crate) async fn append(store: &Store, id: PartitionId) {
 /// Appends as [`append`] does. Returns the acknowledgement.
 pub(crate) async fn try_append(store: &Store, id: PartitionId) -> Result<Durability, StorageError> {
     let offset = store.end_offset(id).expect("open").0;
+    try_append_bytes(store, id, (100 + (id.0 + offset) * 131 % 700) as usize).await
+}
+
+/// Appends one record with a value of `bytes`. Returns the acknowledgement.
+pub(crate) async fn try_append_bytes(store: &Store, id: PartitionId, bytes: usize) -> Result<Durability, StorageError> {
+    let offset = store.end_offset(id).expect("open").0;
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
-    builder.push(1_000 + offset as i64, None, Some(&vec![7; (100 + (id.0 + offset) * 131 % 700) as usize]), &[]);
-    let batch = builder.build().expect("a small batch");
+    builder.push(1_000 + offset as i64, None, Some(&vec![7; bytes]), &[]);
+    let batch = builder.build().expect("a valid batch");
     let reservation = store.reserve(batch.len()).await?;
     let appended = store.append(reservation, id, LeaderEpoch(1), &parse_header(&batch).expect("own"), &batch);
     appended?.ack.await
