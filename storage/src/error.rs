@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use ouzel_protocol::{Offset, PartitionId, ProducerEpoch, ProducerId, Sequence};
 
-/// The `what` of a [`StorageError::Corrupt`] whose bytes are sound, but which this version of ouzel cannot read.
+/// The `what` of a [`StorageError::Corrupt`] whose bytes are intact, but which this version of ouzel cannot read.
+/// It completes the message "corrupt or newer journal in ...".
 pub(crate) const NEWER_FORMAT: &str = "or newer journal";
 
 /// The reason why storage refused a request or failed. Cheap to clone, because all waiters of a failed commit get the

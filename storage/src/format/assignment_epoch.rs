@@ -36,7 +36,8 @@ impl AssignmentEpoch {
         Self((arrival as u32) << SHARD_TRANSFER_BITS)
     }
 
-    /// Returns the part of the epoch that appears in the name of the partition's directory.
+    /// Returns the number that distinguishes this copy of the partition from earlier copies on this node. It is part of
+    /// the directory's name.
     pub fn arrival(self) -> Arrival {
         Arrival(self.0 >> SHARD_TRANSFER_BITS)
     }

@@ -57,7 +57,7 @@ pub const CHECKPOINT_HEADER_BYTES: usize = 72;
 /// Largest padded slot that a reader accepts. This limits the bytes that are read because of a damaged length.
 pub const CHECKPOINT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// The rule that a sound checkpoint of an older or a newer version breaks.
+/// The `what` of the error for a checkpoint that is intact, but has an unsupported format version.
 pub(crate) const VERSION_RULE: &str = "version of checkpoint";
 
 /// Partitions that are encoded between two pauses.

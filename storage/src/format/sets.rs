@@ -38,7 +38,7 @@ pub struct StoredSet {
     pub entries: BTreeMap<u64, (u64, LogEntry)>,
 }
 
-/// The location of a batch in an entry of a replica set.
+/// The Raft entry that contains a batch, and the byte range of the batch in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct BatchOrigin {

@@ -17,6 +17,7 @@ use crate::format::sets::BatchOrigin;
 pub(crate) struct QueuedBatch {
     pub(crate) origin: BatchOrigin,
     pub(crate) term: u64,
+    /// The running number that the journal gave the entry when it was queued. The Raft index is `origin.index`.
     pub(crate) journal_index: u64,
     pub(crate) entry_bytes: usize,
     pub(crate) partition: PartitionId,

@@ -20,6 +20,7 @@ use crate::state::partition::Partition;
 pub(crate) struct ReplicatedDirectWrite {
     pub(crate) origin: BatchOrigin,
     pub(crate) term: u64,
+    /// The running number that the journal gave the entry when it was queued. The Raft index is `origin.index`.
     pub(crate) journal_index: u64,
     /// The size of the whole entry.
     pub(crate) entry_bytes: usize,
@@ -27,7 +28,7 @@ pub(crate) struct ReplicatedDirectWrite {
     pub(crate) location: BatchLocation,
     /// The checksum of the block before the inner ones, once the write has covered that block.
     pub(crate) shared_checksum: Option<u32>,
-    /// The log position after the batch, once the partition has it in `location`.
+    /// The byte position in the partition's log after the batch, once it has been applied at `location`.
     pub(crate) applied_end: Option<u64>,
     pub(crate) stage: Stage,
 }

@@ -7,6 +7,9 @@
 //! Only the journals of the *committed* start count, which is the last one that wrote the node state. A start that died
 //! before that point never acknowledged anything, so its journals are ignored.
 //!
+//! A *witness* is a file next to a journal that records its last durable commit. A *carry* is an entry that repeats a
+//! partition's last records, so that older journal files can be recycled.
+//!
 //! ## Decision table
 //!
 //! For one journal, `N` is the first commit that replay cannot accept (first break of the chain, rule J1). `D` is the
@@ -94,8 +97,7 @@ pub(crate) fn journal_dir(data_dir: &Path, incarnation: Incarnation, shard: u16)
     data_dir.join("journals").join(format!("{:016x}-{shard:04x}", incarnation.0))
 }
 
-/// Replays the journals of the committed start, and refuses to lose any acknowledged record. `live` has the partitions
-/// that this node holds according to the metadata.
+/// Calls [`recover_with_policy`] without a progress report, and refuses to lose any acknowledged record.
 ///
 /// # Errors
 /// [`StorageError::Corrupt`] if acknowledged bytes are damaged. The operator must decide. No record is discarded,
@@ -113,11 +115,16 @@ pub async fn recover(
     recover_with_policy(shard, data_dir, config, committed, live, assigned, LossPolicy::Refuse, &progress).await
 }
 
-/// Recovers like [`recover`], but reports its `progress`, and lets `losses` decide what happens if acknowledged records
-/// are damaged.
+/// Rebuilds every partition and replica set by replaying the journals of the `committed` start. That is `None` if the
+/// node is new or has lost its node state, in which case every partition starts empty.
+///
+/// `live` has the partitions that this node holds according to the metadata, and `assigned` tells a dropped partition
+/// from one that the metadata doesn't know yet. `loss_policy` decides what happens if acknowledged records are damaged.
+/// Success does not mean that nothing was lost, so the caller must check the report.
 ///
 /// # Errors
-/// The errors of [`recover`].
+/// [`StorageError::Corrupt`] for damage that the policy doesn't tolerate, or for a journal from a newer version.
+/// [`StorageError::Io`] if the disk fails, except that `SetAside` treats a lost file as damage.
 #[expect(clippy::too_many_arguments, reason = "called once at startup, with unrelated inputs")]
 pub async fn recover_with_policy(
     shard: &Shard,
@@ -126,7 +133,7 @@ pub async fn recover_with_policy(
     committed: Option<CommittedStart>,
     live: &BTreeMap<PartitionId, PartitionConfig>,
     assigned: AssignedIds,
-    losses: LossPolicy,
+    loss_policy: LossPolicy,
     progress: &RecoveryProgress,
 ) -> Result<RecoveryResult, StorageError> {
     config.assert_sane();
@@ -136,18 +143,18 @@ pub async fn recover_with_policy(
     let mut partitions = BTreeMap::new();
     let mut sets = BTreeMap::new();
     let mut salvaged_ends = Vec::new();
-    let mut damage = Vec::new();
+    let mut damaged_segments = Vec::new();
 
     let journals = committed.iter().flat_map(|start| (0..start.shards).map(|index| (start.incarnation, index)));
     for (incarnation, index) in journals {
         let directory = journal_dir(data_dir, incarnation, index);
         // The block collects the errors of one journal, because `SetAside` continues with the next one.
         let replaying = async {
-            let scan = scan_journal(shard, &directory, incarnation, losses, progress).await?;
-            note_scan(&mut report, &scan, losses);
+            let scan = scan_journal(shard, &directory, incarnation, loss_policy, progress).await?;
+            note_scan(&mut report, &scan, loss_policy);
             let replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.drops())
                 .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
-            let replayed = replay_commits(replay, &scan, losses, progress, &mut report).await?;
+            let replayed = replay_commits(replay, &scan, loss_policy, progress, &mut report).await?;
             check_partitions(&replayed.partitions, &partitions, &directory)?;
             Ok::<_, StorageError>((scan, replayed))
         };
@@ -160,14 +167,15 @@ pub async fn recover_with_policy(
 
                 salvaged_ends.extend(scan.salvaged_ends);
                 if let Some(witness) = scan.witness {
-                    damage.extend(witness.damage);
+                    damaged_segments.extend(witness.damage);
                 }
+                // A set's shard follows from its slot and the shard count, so no set is in two journals of one start.
                 sets.append(&mut replayed.sets);
                 merge_partitions(&mut partitions, &mut report.lost, replayed.partitions, replayed.lost);
             }
             // A journal from a newer version is not damaged, so no policy may give it up.
             Err(error @ StorageError::Corrupt { what: NEWER_FORMAT, .. }) => return Err(error),
-            Err(error) if losses == LossPolicy::SetAside && error.is_damage() => {
+            Err(error) if loss_policy == LossPolicy::SetAside && error.is_damage() => {
                 tracing::error!(%error, "damaged journal: none of its records can be verified; check the disk");
                 report.damaged.insert(index, DamagedJournal { directory, continued_sets: None });
             }
@@ -178,13 +186,13 @@ pub async fn recover_with_policy(
 
     // A damaged journal may have been the only one that knew a partition, which leaves its files without an owner.
     if !report.damaged.is_empty() {
-        let copies = list_replicas(&shard.fs(), data_dir).await?.into_iter();
-        let orphans = copies.filter(|(id, _)| live.contains_key(id) && !partitions.contains_key(id));
+        let directories = list_replicas(&shard.fs(), data_dir).await?.into_iter();
+        let orphans = directories.filter(|(id, _)| live.contains_key(id) && !partitions.contains_key(id));
         report.orphans = orphans.map(|(_, path)| path).collect();
     }
     add_missing_partitions(&mut partitions, live, &mut report);
     extend_losses(&mut report.lost, salvaged_ends);
-    restore_damage(&mut partitions, damage);
+    mark_damaged_segments(&mut partitions, damaged_segments);
 
     report.elapsed = shard.now() - started;
     Ok(RecoveryResult { partitions, sets, report })
@@ -271,7 +279,7 @@ fn check_partitions(
 async fn replay_commits(
     mut replay: Replay<'_>,
     scan: &JournalScan,
-    losses: LossPolicy,
+    loss_policy: LossPolicy,
     progress: &RecoveryProgress,
     report: &mut RecoveryReport,
 ) -> Result<ReplayedJournal, StorageError> {
@@ -289,7 +297,7 @@ async fn replay_commits(
     for gap in gaps {
         replay.note_gap(gap);
     }
-    replay.finish(losses).await
+    replay.finish(loss_policy).await
 }
 
 /// Improves our estimate of the losses whose end is unknown, using the end offsets that were still readable in damaged
@@ -306,7 +314,7 @@ fn extend_losses(lost: &mut [LostRecords], salvaged_ends: Vec<(PartitionId, Offs
 
 /// Marks the segments that the witnesses list as damaged. A segment that has been repaired since then has another
 /// generation, so it no longer matches.
-fn restore_damage(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, damage: Vec<SegmentDamage>) {
+fn mark_damaged_segments(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, damage: Vec<SegmentDamage>) {
     for SegmentDamage { partition, base, generation, offsets } in damage {
         let Some(recovered) = partitions.get_mut(&partition) else { continue };
         let mut segments = recovered.segments.iter_mut();
@@ -317,7 +325,7 @@ fn restore_damage(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, da
 }
 
 /// Adds a scan's results to the report, and logs every commit that was repaired, given up or cut off.
-fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy) {
+fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, loss_policy: LossPolicy) {
     report.journals += 1;
     report.commits += scan.accepted.len() as u64;
     report.bytes += scan.accepted.iter().map(|commit| commit.bytes as u64).sum::<u64>();
@@ -336,7 +344,7 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
         );
     }
 
-    let consequence = match losses {
+    let consequence = match loss_policy {
         LossPolicy::SetAside => "its records now exist only on other replicas",
         LossPolicy::Refuse | LossPolicy::Accept => "acknowledged records are lost",
     };

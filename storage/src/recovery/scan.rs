@@ -404,7 +404,10 @@ async fn repair_next(
 }
 
 /// Syncs and reads both checkpoint slots. Returns the newest valid checkpoint, and a description of each slot that
-/// exists but is unusable. Fails if none is valid, or if one has a newer format.
+/// exists but is unusable, because falling back to the older slot may explain a gap in the journal.
+///
+/// Fails if no slot is valid, or if one is intact but has an unsupported format version. An I/O error is fatal too,
+/// because it may be temporary, and the slot that we cannot read may be the newer one.
 async fn read_checkpoint(
     shard: &Shard,
     directory: &Path,

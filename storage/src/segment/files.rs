@@ -108,8 +108,10 @@ impl SegmentFiles {
     }
 
     /// Returns a segment, and opens it if necessary, which may close idle ones. If it has no valid bytes, it is
-    /// created. `extent` is called when the opening begins, because its values may change during a wait. A segment is
-    /// opened by one task at a time, so there is never a second open copy.
+    /// created, but an existing data file is kept.
+    ///
+    /// `extent` is called when the opening begins, because its values may change during a wait. A segment is opened by
+    /// one task at a time, so there is never a second open copy.
     pub(crate) async fn get(
         &self,
         id: SegmentId,

@@ -3,7 +3,8 @@
 //!
 //! Each rank covers a power of two, and the partitions in it are queued in order of arrival. So the largest are first,
 //! and among equals the oldest. An entry is a hint: the rank of a partition is computed again when its turn comes. Each
-//! rank contains a partition at most once, so the number of partitions bounds the queues.
+//! rank contains a partition at most once, so the number of partitions bounds the queues. A growing partition keeps
+//! its entries in the lower ranks, so it can be popped several times.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -54,7 +55,7 @@ impl WriteBackRanks {
     }
 
     /// Takes the first partition of the highest rank. The caller then passes the partition's state to
-    /// [`WriteBackRanks::settle`].
+    /// [`WriteBackRanks::confirm_or_rerank`].
     pub(crate) fn pop(&self) -> Option<(PartitionId, RankSlot)> {
         let mut ranks = self.0.borrow_mut();
         ranks
@@ -66,7 +67,13 @@ impl WriteBackRanks {
 
     /// Returns whether the partition still has at least the writable bytes of the rank it was taken from. If not, it
     /// enters its present rank.
-    pub(crate) fn settle(&self, id: PartitionId, ranked: &mut PartitionRanks, slot: RankSlot, bytes: u64) -> bool {
+    pub(crate) fn confirm_or_rerank(
+        &self,
+        id: PartitionId,
+        ranked: &mut PartitionRanks,
+        slot: RankSlot,
+        bytes: u64,
+    ) -> bool {
         ranked.queued &= !(1 << slot.0);
         let rank = rank_of(bytes);
         if rank > slot.0 {
@@ -108,9 +115,9 @@ mod tests {
         let mut ranked = PartitionRanks::default();
         ranks.note(PartitionId(7), &mut ranked, 100 * KIB);
         let (id, slot) = ranks.pop().expect("one entry");
-        assert!(!ranks.settle(id, &mut ranked, slot, 5 * KIB), "it was written back meanwhile");
+        assert!(!ranks.confirm_or_rerank(id, &mut ranked, slot, 5 * KIB), "it was written back meanwhile");
         let (id, slot) = ranks.pop().expect("it stands in its own rank");
-        assert!(ranks.settle(id, &mut ranked, slot, 5 * KIB));
+        assert!(ranks.confirm_or_rerank(id, &mut ranked, slot, 5 * KIB));
         assert!(ranks.pop().is_none());
         ranks.note(id, &mut ranked, 9 * KIB);
         assert!(ranks.pop().is_some(), "after its turn it is ranked afresh");

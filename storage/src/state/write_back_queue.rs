@@ -1,8 +1,8 @@
 //! The partitions that are to be written back, in order. Never writes: the write-back tasks do (`write/write_back.rs`).
 //! Lives on the owner shard.
 //!
-//! A partition with enough bytes for a large write is queued at once. The others are ranked by their writable bytes,
-//! and queued under memory pressure.
+//! A partition with enough bytes for a large write is queued immediately. The others are ranked by their writable
+//! bytes, and queued when the dirty budget is over half full or a producer has to wait.
 //!
 //! Partitions with equal traffic become due together, on all their replicas. At full speed, their writes would hold up
 //! the commits. So write-backs are *spread*: their rate is a multiple of the journal's.
@@ -43,7 +43,8 @@ pub(crate) struct WriteBackQueue {
 }
 
 impl WriteBackQueue {
-    /// Adds a partition to the queue unless it is in the queue or being written back.
+    /// Adds a partition to the queue unless it is in the queue or being written back. A running write-back continues
+    /// until nothing is writable, so it will pick up the new bytes.
     pub(crate) fn queue(&self, partition: &Partition) {
         if !partition.is_writing_back && self.queued.borrow_mut().insert(partition.id) {
             self.queue.borrow_mut().push_back(partition.id);
@@ -90,21 +91,24 @@ impl WriteBackQueue {
         }
     }
 
-    /// Queues the partitions with the most writable bytes, `wanted` bytes in all: one large write frees as much as
-    /// hundreds of small ones. Queues none while the queue has others, because the order of partitions changes.
-    pub(crate) fn queue_biggest(&self, partitions: &Partitions, wanted: u64) {
+    /// Queues partitions for write-back, roughly the largest first, because one large write frees as much memory as
+    /// hundreds of small ones. Does nothing until the queue is empty, since others may be the largest by then.
+    ///
+    /// `wanted_bytes` only sizes one round. A partition counts towards it once for each rank that it is in, so a round
+    /// can fall short, but another one follows each commit and write-back for as long as the pressure lasts.
+    pub(crate) fn queue_biggest(&self, partitions: &Partitions, wanted_bytes: u64) {
         if !self.queue.borrow().is_empty() {
             return;
         }
-        let mut queued = 0;
-        while queued < wanted {
+        let mut counted_bytes = 0;
+        while counted_bytes < wanted_bytes {
             let Some((id, slot)) = self.ranks.pop() else { return };
             let Ok(handle) = partitions.find(id) else { continue };
             let mut partition = handle.borrow_mut();
             let writable = partition.writable_bytes();
-            if self.ranks.settle(id, &mut partition.ranked, slot, writable) {
+            if self.ranks.confirm_or_rerank(id, &mut partition.ranked, slot, writable) {
                 self.queue(&partition);
-                queued += writable;
+                counted_bytes += writable;
             }
         }
     }

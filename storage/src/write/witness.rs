@@ -35,7 +35,8 @@ pub(crate) async fn create_witness(core: &Core) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Rewrites the witness after each burst of changes, until the store stops.
+/// Keeps the witness up to date until the store stops. It changes when a commit becomes durable, and when the metadata
+/// version or the list of damaged segments changes. We wait for a pause, so that many changes share one write.
 pub(crate) async fn witness_loop(core: Rc<Core>) {
     let quiet = Duration::from_millis(core.config.witness_after_ms);
     while core.lifecycle.is_running() {
@@ -49,6 +50,7 @@ pub(crate) async fn witness_loop(core: Rc<Core>) {
         if core.shard.now() < due {
             let _ = timeout_at(&core.shard, due, core.witness.work.notified()).await;
         } else if let Err(error) = write_witness(&core, false).await {
+            // `write_witness` has cleared the pending changes, so note one again to retry after a full disk.
             core.witness.note_change(core.shard.now());
             core.background_failed(error).await;
         }

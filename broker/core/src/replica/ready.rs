@@ -227,7 +227,8 @@ impl Replica {
     }
 
     /// Adds the messages that can be sent immediately to `out`, and returns those that must wait for the flush. If the
-    /// leader has asked for a receipt and we can promise the flush, that receipt goes to `out` too.
+    /// leader has asked for it, also sends a receipt, which says that we have the entries in memory so that the leader
+    /// can acknowledge them early (rule G33). `receipt_for` checks that this is safe.
     ///
     /// A follower's response promises that its entries are durable, so it has to wait. A leader's messages and
     /// heartbeat responses only wait if the term and the vote aren't durable yet, which is why a slow disk doesn't

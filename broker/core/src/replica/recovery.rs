@@ -159,22 +159,27 @@ impl Replica {
         }
     }
 
-    /// Counts a tick, and sends a round of inquiries if one is due. They only pause while we have the upper bound, and
-    /// a leader that isn't counting on entries that we may have lost.
+    /// Sends inquiries every [`INQUIRY_TICKS`]. Called on every tick while this replica is recovering, in addition to
+    /// the election timer.
+    ///
+    /// We stop asking while all of these hold: we know the upper bound, we have recently heard from a leader, and that
+    /// leader isn't counting on entries that we may have lost.
     pub(super) fn tick_recovery(&mut self) {
         let recovery = &mut self.recovery;
         recovery.wait_ticks = recovery.wait_ticks.saturating_sub(1);
 
         // Without a leader we keep asking even after everyone has responded, because the voter with the highest entry
-        // may since have lost it in a crash.
+        // may since have lost it in a crash. We withhold our vote for exactly as long as a leader may be alive.
         let has_leader = !self.elections.may_vote();
         let has_nothing_to_ask = recovery.has_upper_bound && !recovery.is_leader_mistaken && has_leader;
         if recovery.wait_ticks > 0 || has_nothing_to_ask {
             return;
         }
         recovery.wait_ticks = INQUIRY_TICKS;
+        // If this inquiry is lost, the leader's next heartbeat sets the flag again.
         recovery.is_leader_mistaken = false;
 
+        // Tell the leader which entry we are waiting for, so that it appends a no-op if the set is idle. 0 means none.
         let awaited_commit = match recovery.new_entry {
             Some(entry) if !recovery.has_upper_bound => entry.index,
             _ => 0,

@@ -52,7 +52,7 @@ pub(super) async fn write_back_all(
 /// full disk, releases the previous start's reserves to make room.
 async fn write_whole_blocks(files: &SegmentFiles, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
     let whole = partition.state.tail.len() / BLOCK * BLOCK;
-    let open = last_segment(files, partition).await?;
+    let open = open_last_segment(files, partition).await?;
 
     let mut position = partition.valid_bytes();
     for piece in partition.state.tail[..whole].chunks(SEGMENT_WRITE_BYTES_MAX) {
@@ -69,12 +69,12 @@ async fn write_whole_blocks(files: &SegmentFiles, partition: &mut ReplayedPartit
 }
 
 /// Opens or creates the partition's last segment. First syncs other segments if too many are open.
-pub(super) async fn open_last(
+pub(super) async fn sync_and_open_last_segment(
     files: &SegmentFiles,
     partition: &ReplayedPartition,
 ) -> Result<Rc<OpenSegment>, StorageError> {
     sync_excess_segments(files).await?;
-    last_segment(files, partition).await
+    open_last_segment(files, partition).await
 }
 
 /// Syncs the least recently used segments if dirty ones fill the table of open segments, so that opening the next one
@@ -83,10 +83,16 @@ async fn sync_excess_segments(files: &SegmentFiles) -> Result<(), StorageError> 
     files.sync_at_start(files.crowding_out()).await
 }
 
-/// Opens the partition's last segment, or creates it if it has no valid bytes. The caller must have made room for it
-/// with `sync_excess_segments`.
-async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Result<Rc<OpenSegment>, StorageError> {
-    let segment = partition.state.segments.last().expect("a tail belongs to a segment");
+/// Returns the partition's last segment, and opens it if necessary. A segment without valid bytes is created, but an
+/// existing data file is kept, because it may hold direct writes.
+///
+/// Never syncs other segments, so several calls can run concurrently. Call `sync_excess_segments` first, or dirty
+/// segments will pile up beyond the limit of open ones.
+async fn open_last_segment(
+    files: &SegmentFiles,
+    partition: &ReplayedPartition,
+) -> Result<Rc<OpenSegment>, StorageError> {
+    let segment = partition.state.segments.last().expect("the partition has a segment");
     let id = SegmentId {
         partition: partition.state.id,
         arrival: partition.state.assignment_epoch.arrival(),

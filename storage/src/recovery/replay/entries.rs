@@ -7,7 +7,7 @@
 use ouzel_protocol::Offset;
 use ouzel_protocol::batch::parse_header;
 
-use super::blocks::{note_blocks, open_last, write_back_blocks};
+use super::blocks::{note_blocks, sync_and_open_last_segment, write_back_blocks};
 use super::partition::{MissingDirectWrite, ReplayedPartition};
 use crate::config::BLOCK;
 use crate::error::StorageError;
@@ -183,7 +183,7 @@ async fn apply_direct_write(
 
         // Those blocks now join the valid bytes, and the bytes after the last whole block become the new tail.
         let valid = partition.valid_bytes();
-        let open = open_last(files, partition).await?;
+        let open = sync_and_open_last_segment(files, partition).await?;
         if open.allocated() < blocks_end && !partition.is_repairable {
             let error = open.corrupt(valid, "the file is missing records that the journal refers to");
             partition.missing_direct_write = Some(MissingDirectWrite { segment_base: header.segment_base, error });

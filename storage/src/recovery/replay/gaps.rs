@@ -1,7 +1,7 @@
 //! Handles a partition whose journal has a *gap*, which is a run of lost commits. Like Kafka with a damaged log, we
 //! keep the batches up to the first missing one, and discard the rest.
 
-use super::blocks::open_last;
+use super::blocks::sync_and_open_last_segment;
 use super::partition::ReplayedPartition;
 use crate::error::StorageError;
 use crate::format::commit::{EntryHeader, EntryKind};
@@ -98,7 +98,7 @@ async fn last_batch_end_in_file(
 ) -> Result<Option<WholeEnd>, StorageError> {
     match partition.state.segments.last() {
         Some(last) if partition.state.tail.is_empty() && last.bytes > 0 && last.generation == 0 => {
-            open_last(files, partition).await?.whole_end(last.bytes).await.map(Some)
+            sync_and_open_last_segment(files, partition).await?.whole_end(last.bytes).await.map(Some)
         }
         _ => Ok(None),
     }

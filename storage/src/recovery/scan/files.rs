@@ -88,7 +88,8 @@ pub(super) async fn open_files(
         files.push(ScanFile { path, file, bytes });
     }
 
-    // A size mark records a journal file's size in its own name, so it survives when that file is truncated or removed.
+    // A size mark is an empty file whose name records a journal file's size, so it survives when that file is truncated
+    // or removed. It is durable before the file's first commit, so a file without a mark needs no check.
     let mut truncated = Vec::new();
     for entry in &entries {
         let Some(mark) = SizeMark::parse(&entry.name) else { continue };

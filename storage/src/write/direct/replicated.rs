@@ -130,7 +130,10 @@ fn locate(
     batches.into_iter().filter_map(|queued| locate_batch(core, &partition, queued, applied, &growth_before)).collect()
 }
 
-/// Returns the direct write of one batch, with its bytes, or `None` if we can't tell where the batch will be stored.
+/// Plans the direct write of one batch, at the location where it was applied or where we expect it to be. Returns
+/// `None` if we can't tell, for example because it would start a new segment, and it then goes through the journal.
+///
+/// A wrong prediction is safe, because the entry is copied into a checkpoint before its blocks are overwritten (J15).
 fn locate_batch(
     core: &Core,
     partition: &Partition,
@@ -138,11 +141,12 @@ fn locate_batch(
     applied: &AppliedBatches,
     growth_before: &BTreeMap<(u64, BatchOrigin), u64>,
 ) -> Option<(ReplicatedDirectWrite, Bytes)> {
-    let QueuedBatch { origin, term, journal_index, entry_bytes, header: batch, .. } = queued;
-    let (location, applied_end) = if batch.base_offset < partition.end_offset {
-        // The other replicas formed a majority first, so the batch is already applied and its location is known.
+    let QueuedBatch { origin, term, journal_index, entry_bytes, header, .. } = queued;
+    let (location, applied_end) = if header.base_offset < partition.end_offset {
+        // The partition already has this offset, usually because the other replicas formed a majority first. If the
+        // offset went to another batch, we find nothing.
         let (location, end) = applied.find(&queued)?;
-        assert!(end - origin.bytes as u64 >= partition.durable, "a direct write precedes its commit");
+        assert!(end - origin.bytes as u64 >= partition.durable, "a batch cannot be durable while its entry is queued");
         (location, Some(end))
     } else {
         // Predict the location from the batches that will be applied before this one.
@@ -155,7 +159,7 @@ fn locate_batch(
         term,
         journal_index,
         entry_bytes,
-        batch,
+        batch: header,
         location,
         shared_checksum: None,
         applied_end,
