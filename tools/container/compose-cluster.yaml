@@ -3,7 +3,7 @@
 # docs/getting-started/docker.md.
 name: ouzel-cluster
 x-node: &node
-  image: localhost/ouzel:0.1.0
+  image: localhost/ouzel:0.2.0
   # Each shard has a port above the native one. For more shards, publish more ports.
   command:
     - serve

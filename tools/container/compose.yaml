@@ -4,7 +4,7 @@
 name: ouzel
 services:
   ouzel:
-    image: localhost/ouzel:0.1.0
+    image: localhost/ouzel:0.2.0
     # Each shard has a port above the native one. For more shards, publish more ports.
     command:
       - serve
