@@ -334,12 +334,11 @@ class Verbs(Members):
             except KafkaError as error:
                 ledger.say("refused", why=f"{type(error).__name__}: {error}")
 
-        for topic in settings["topics"]:
-            # The client must know the topic before it joins. Otherwise the first generation assigns nothing, and all
-            # members rejoin as soon as they know the topic. During that rebalance this client (3.0.12) sometimes stops
-            # for good between the response to its SyncGroup and its assignment.
-            consumer.partitions_for_topic(topic)
         consumer.subscribe(settings["topics"], listener=Listener(consumer, ledger))
+        # Fetch the metadata after subscribing, but before the first poll joins the group. Otherwise the leader takes
+        # its next metadata response for a change, and starts a rebalance that the test doesn't expect. During such a
+        # rebalance, this client (3.0.12) sometimes stops for good between its SyncGroup response and its assignment.
+        consumer.topics()
         committed_at = time.monotonic()
         while not closing.is_set():
             try:
