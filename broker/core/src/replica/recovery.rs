@@ -169,7 +169,9 @@ impl Replica {
         recovery.wait_ticks = recovery.wait_ticks.saturating_sub(1);
 
         // Without a leader we keep asking even after everyone has responded, because the voter with the highest entry
-        // may since have lost it in a crash. We withhold our vote for exactly as long as a leader may be alive.
+        // may since have lost it in a crash.
+        //
+        // We withhold our vote after hearing from a leader, and also briefly after a restart, which only delays us.
         let has_leader = !self.elections.may_vote();
         let has_nothing_to_ask = recovery.has_upper_bound && !recovery.is_leader_mistaken && has_leader;
         if recovery.wait_ticks > 0 || has_nothing_to_ask {
