@@ -2,9 +2,9 @@
 
 /// The denominator of a scale. A scale changes in whole steps, so that limits do not change with every new group.
 const STEP_COUNT: usize = 16;
-const STEPS_MIN: usize = STEP_COUNT / 4;
+const STEPS_MIN: usize = STEP_COUNT / 8;
 
-/// A factor between a quarter and one.
+/// A factor between an eighth and one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryScale {
     steps: usize,
@@ -14,7 +14,7 @@ impl MemoryScale {
     /// The scale that changes no limit.
     pub const FULL: Self = Self { steps: STEP_COUNT };
 
-    /// Returns the scale of a node whose state takes this many 64ths of its memory. It falls from 16 to 28 of them.
+    /// Returns the scale of a node whose state takes this many 64ths of its memory. It falls from 16 to 30 of them.
     pub fn beside_state(parts: usize) -> Self {
         Self { steps: (2 * STEP_COUNT).saturating_sub(parts).clamp(STEPS_MIN, STEP_COUNT) }
     }
@@ -30,8 +30,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_fall_to_a_quarter_as_the_state_grows() {
-        let limits = [0, 16, 17, 24, 28, 200].map(|parts| MemoryScale::beside_state(parts).of(1600));
-        assert_eq!(limits, [1600, 1600, 1500, 800, 400, 400]);
+    fn limits_fall_to_an_eighth_as_the_state_grows() {
+        let limits = [0, 16, 17, 24, 28, 30, 200].map(|parts| MemoryScale::beside_state(parts).of(1600));
+        assert_eq!(limits, [1600, 1600, 1500, 800, 400, 200, 200]);
     }
 }

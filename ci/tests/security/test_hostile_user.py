@@ -66,7 +66,7 @@ def start_cluster(deployment, name):
 @pytest.fixture
 def scope(cluster):
     # Beside full tables, a node would refuse a larger batch before it compresses anything.
-    scope = costly.Scope(PREFIX, partition_count=100, row_count_max=150_000, unpacked_bytes_max=25 << 20)
+    scope = costly.Scope(PREFIX, partition_count=100, row_count_max=90_000, unpacked_bytes_max=15 << 20)
     with connections.log_in(cluster.nodes[-1], USER) as connection:
         scope.create_topics(connection)
         connection.request("FindCoordinator", 3, Key=PREFIX + "group")

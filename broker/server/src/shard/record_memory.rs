@@ -69,9 +69,10 @@ impl RecordMemory {
     }
 
     /// Scales the memory that several responses of one principal can hold together. That memory is borrowed from the
-    /// cache, which is being scaled down too and has little left to lend, so the scale applies twice.
+    /// cache, which is being scaled down too and has little left to lend, so the scale applies twice. Below a
+    /// sixteenth, a reserve would be too small for two of the smallest grants.
     pub(crate) fn set_scale(&self, scale: MemoryScale) {
-        let scaled = |bytes| scale.of(scale.of(bytes));
+        let scaled = |bytes: usize| scale.of(scale.of(bytes)).max(bytes / 16);
         self.pool.set_concurrent_max(scaled(self.budget.record_bytes));
         for reserve in [&self.fast_reserve, &self.unknown_reserve] {
             reserve.set_concurrent_max(scaled(self.budget.reserved_record_bytes));
