@@ -31,6 +31,7 @@ use crate::ring::slab::OpKey;
 use crate::sim_net::{Shutdown, SimStream};
 use crate::sync::Semaphore;
 use crate::sys;
+use crate::time::Instant;
 
 pub use progress::PeerProgress;
 use simulated::SimSocket;
@@ -70,8 +71,11 @@ pub(crate) struct SocketState {
 struct ReceiveState {
     /// Received bytes that nobody has read yet, in order.
     unread: VecDeque<Piece>,
-    /// Set if the last piece was large. A multishot receive would then take more buffers than the connection may hold.
+    /// Set if the next receive should not be multishot. After a large piece, that would take more buffers than the
+    /// connection may hold, and after a pause, it would soon have to be cancelled for the next one.
     is_streaming: bool,
+    /// See [`Socket::pause_receiving`].
+    paused_until: Option<Instant>,
     /// The receive into the pool that is in flight.
     armed: Option<OpKey>,
     cancelling: bool,
@@ -127,6 +131,15 @@ impl Socket {
         match &*self.handle {
             Handle::Ring(state) => state.recv().await,
             Handle::Sim(sim) => Ok(sim.recv().await?.map(PoolBuf::without_owner)),
+        }
+    }
+
+    /// Makes the next [`recv`](Self::recv) that needs new bytes wait for `until` first. Bytes that arrive meanwhile stay
+    /// in the kernel, where they don't wake the shard, and are then received together. `None` cancels an earlier call.
+    /// The simulated network ignores this, because it already delays bytes at random.
+    pub fn pause_receiving(&self, until: Option<Instant>) {
+        if let Handle::Ring(state) = &*self.handle {
+            state.receive.borrow_mut().paused_until = until;
         }
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod frame_reader;
 pub(crate) mod gate;
 pub(crate) mod handler_permits;
 pub(crate) mod opening;
+mod read_coalescing;
 pub(crate) mod records_permit;
 pub(crate) mod request;
 pub(crate) mod response_queue;
@@ -42,6 +43,7 @@ use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, 
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::gate::Gate;
 use crate::connection::handler_permits::HandlerPermits;
+use crate::connection::read_coalescing::{Arrival, ReadCoalescing};
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::throttle::Throttle;
@@ -99,6 +101,7 @@ pub(crate) struct Connection {
     transport: Transport,
     watch: Watch,
     throttle: Throttle,
+    coalescing: RefCell<ReadCoalescing>,
     slots: Semaphore,
     bulk_slots: Semaphore,
     body_bytes: Semaphore,
@@ -138,6 +141,7 @@ impl Connection {
             transport: transport.clone(),
             watch: Watch::new(),
             throttle: Throttle::new(),
+            coalescing: RefCell::default(),
             slots: Semaphore::new(limits::CONNECTION_REQUEST_COUNT_MAX),
             bulk_slots: Semaphore::new(limits::CONNECTION_BULK_COUNT_MAX),
             body_bytes: Semaphore::new(limits::CONNECTION_REQUEST_BYTES_MAX),
@@ -259,6 +263,16 @@ impl Connection {
             && let Some(slot) = self.bulk_slots.try_acquire(1)
         {
             resources._slot = slot;
+        }
+    }
+
+    /// Delays the next read from the socket if this producer's requests are worth coalescing (`read_coalescing.rs`).
+    /// Call it for each produce request, with the size of its batches and the number of earlier ones in flight.
+    pub(crate) fn coalesce_reads(&self, received: Instant, bytes: usize, in_flight_count: u32) {
+        let next_read = self.coalescing.borrow_mut().on_request(Arrival { at: received, bytes, in_flight_count });
+        self.transport.socket.pause_receiving(next_read);
+        if next_read.is_some() {
+            self.state.metrics.coalesced();
         }
     }
 

@@ -9,13 +9,15 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::BytesMut;
 
-use super::{BUFFERS_MAX, SocketState, errors};
+use super::{BUFFERS_MAX, ReceiveState, SocketState, errors};
 use crate::counting;
+use crate::current::current;
 use crate::pool_buf::PoolBuf;
 use crate::ring::ops::Op;
 use crate::ring::owner::Connection;
 use crate::ring::piece::Piece;
 use crate::ring::recv_pool::SPARE_BYTES;
+use crate::time::Instant;
 
 /// If fewer bytes than this are missing, a running multishot receive is not cancelled.
 const DIRECT_BYTES_MIN: usize = 16 * 1024;
@@ -45,7 +47,37 @@ impl Drop for BreakOnDrop<'_> {
 impl SocketState {
     pub(super) async fn recv(self: &Rc<Self>) -> io::Result<Option<PoolBuf>> {
         let _turn = self.begin_receive()?;
+        if let Some(until) = self.begin_pause()
+            && let Some(core) = current()
+        {
+            core.sleep_until(until).await;
+            self.end_pause();
+        }
         poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    /// Returns the end of the pause that the next receive has to wait for, if any. Cancels the multishot receive then,
+    /// which would wake the shard for every packet.
+    fn begin_pause(&self) -> Option<Instant> {
+        let mut receive = self.receive.borrow_mut();
+        let until = receive.paused_until.filter(|_| receive.unread.is_empty())?;
+        self.cancel_receive(&mut receive);
+        Some(until)
+    }
+
+    /// Arranges for a single receive, because another pause is likely to follow.
+    fn end_pause(&self) {
+        let mut receive = self.receive.borrow_mut();
+        receive.paused_until = None;
+        receive.is_streaming = true;
+    }
+
+    /// Cancels the receive into the pool, if one is in flight.
+    fn cancel_receive(&self, receive: &mut ReceiveState) {
+        if let (Some(key), false) = (receive.armed, receive.cancelling) {
+            receive.cancelling = true;
+            self.driver.cancel(key);
+        }
     }
 
     fn begin_receive(&self) -> io::Result<Turn<'_>> {
@@ -129,10 +161,7 @@ impl SocketState {
         let (unread, waker) = {
             let mut receive = self.receive.borrow_mut();
             receive.closed = true;
-            if let (Some(key), false) = (receive.armed, receive.cancelling) {
-                receive.cancelling = true;
-                self.driver.cancel(key);
-            }
+            self.cancel_receive(&mut receive);
             (std::mem::take(&mut receive.unread), receive.waker.take())
         };
         drop((unread, waker));
@@ -208,9 +237,8 @@ impl SocketState {
             {
                 return Poll::Ready(());
             }
-            if let (true, true, false, Some(key)) = (first, leave, receive.cancelling, receive.armed) {
-                receive.cancelling = true;
-                self.driver.cancel(key);
+            if first && leave {
+                self.cancel_receive(&mut receive);
             }
             first = false;
             receive.waker = Some(cx.waker().clone());
@@ -292,10 +320,7 @@ impl Connection for SocketState {
         if receive.closed || receive.unread.len() + lent < BUFFERS_MAX {
             return;
         }
-        if let (Some(key), false) = (receive.armed, receive.cancelling) {
-            receive.cancelling = true;
-            self.driver.cancel(key);
-        }
+        self.cancel_receive(&mut receive);
         let mut unread = std::mem::take(&mut receive.unread);
         // Returning a buffer may access this connection.
         drop(receive);

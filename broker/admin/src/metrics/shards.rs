@@ -24,6 +24,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::STALL_TIME, |shard| shard.stalls.total.as_secs_f64().to_string()),
     (&table::LONGEST_TURN, |shard| shard.stalls.longest_turn.as_secs_f64().to_string()),
     (&table::HOPS, |shard| shard.requests.hops.to_string()),
+    (&table::COALESCED_REQUESTS, |shard| shard.requests.coalesced.to_string()),
     (&table::EARLY_ACKS, |shard| shard.requests.early_acks.to_string()),
     (&table::CONNECTION_MEMORY, |shard| shard.connection_bytes.to_string()),
     (&table::FETCH_MEMORY_WAIT, |shard| (shard.fetch_memory_wait_ms as f64 / 1e3).to_string()),

@@ -151,6 +151,7 @@ metrics! {
     LONGEST_TURN = Gauge "ouzel_shard_longest_turn_seconds" ["shard"]
         "Longest CPU time that a task has used without yielding since startup.";
     HOPS = Counter "ouzel_shard_hops_total" ["shard"] "Parts of produce and fetch requests forwarded to another shard, counted at the connection's shard.";
+    COALESCED_REQUESTS = Counter "ouzel_coalesced_requests_total" ["shard"] "Produce requests on busy connections that were being read only once per millisecond, so that requests share commits. The latency metrics leave out that delay.";
     EARLY_ACKS = Counter "ouzel_early_acks_total" ["shard"]
         "Batches that were acknowledged before their fsync because every replica had them in memory (ouzel.durability=replicated), counted at the connection's shard.";
     RECEIVED_BYTES = Counter "ouzel_network_received_bytes_total" ["shard", "protocol"] "Request bytes received.";

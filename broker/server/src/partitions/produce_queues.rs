@@ -5,7 +5,7 @@
 //! waits for the request at its front. Requests with batches for other shards have a separate queue. The lists of
 //! appends are reused from one request to the next.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -146,12 +146,14 @@ const REMOTE: usize = 3;
 /// The queues of one connection.
 pub(crate) struct ProduceQueues<R> {
     queues: [WorkQueue<DispatchedProduce<R>>; 4],
+    /// Requests that are in a queue, or have been taken from it and are waiting for their batches.
+    in_flight_count: Cell<u32>,
     spare: RefCell<Vec<Vec<PartitionAppend>>>,
 }
 
 impl<R> Default for ProduceQueues<R> {
     fn default() -> Self {
-        Self { queues: Default::default(), spare: RefCell::default() }
+        Self { queues: Default::default(), in_flight_count: Cell::new(0), spare: RefCell::default() }
     }
 }
 
@@ -175,6 +177,7 @@ impl<R> ProduceQueues<R> {
         } else {
             REMOTE
         };
+        self.in_flight_count.update(|count| count + 1);
         self.queues[index].push(request).then_some(index)
     }
 
@@ -202,7 +205,10 @@ pub(crate) fn respond_when_produced<C: ProduceConnection>(
     let remote =
         request.remote.iter().flat_map(|remote| &remote.indices).filter_map(|index| request.appends.get(*index));
     let accepted = request.appends.iter().filter(|append| append.outcome().error.is_none()).chain(remote);
-    connection.move_to_bulk(&mut request.pending.resources, accepted.map(|append| append.bytes).sum());
+    let bytes = accepted.map(|append| append.bytes).sum();
+    connection.move_to_bulk(&mut request.pending.resources, bytes);
+    connection.coalesce_reads(request.pending.received, bytes, connection.producing().in_flight_count.get());
+
     if let Some(queue) = connection.producing().push(request) {
         let connection = Rc::clone(connection);
         connection.state.shard.clone().spawn(async move { serve(&*connection, queue).await });
@@ -230,6 +236,7 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
             }
         }
         pace_partitions(appends.len()).await;
+        queues.in_flight_count.update(|count| count - 1);
         let times = (pending.resources.started, pending.received);
         pending.resources.committed =
             state.metrics.produced(times, has_hopped, appends.iter().map(PartitionAppend::outcome));

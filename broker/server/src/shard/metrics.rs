@@ -50,6 +50,7 @@ pub(crate) struct Metrics {
     stages: [Histogram; Stage::VARIANTS.len()],
     protocols: [Cell<ProtocolMetrics>; WireProtocol::VARIANTS.len()],
     hops: Cell<u64>,
+    coalesced: Cell<u64>,
     early_acks: Cell<u64>,
     connections_refused: Cell<u64>,
     slow_connections_closed: Cell<u64>,
@@ -96,6 +97,7 @@ impl Default for Metrics {
             stages: std::array::from_fn(|_| Histogram::default()),
             protocols: Default::default(),
             hops: Cell::new(0),
+            coalesced: Cell::new(0),
             early_acks: Cell::new(0),
             connections_refused: Cell::new(0),
             slow_connections_closed: Cell::new(0),
@@ -185,6 +187,11 @@ impl Metrics {
         add(&self.hops, 1);
     }
 
+    /// Counts a produce request after which its socket was left unread for the rest of a millisecond.
+    pub(crate) fn coalesced(&self) {
+        add(&self.coalesced, 1);
+    }
+
     /// Counts the bytes of a topic's records in a response.
     pub(crate) fn read(&self, topic_id: TopicId, bytes: usize, now: impl FnOnce() -> Instant) {
         if bytes > 0 {
@@ -271,6 +278,7 @@ impl Metrics {
             stages: self.stages.each_ref().map(Histogram::counts),
             protocols: self.protocols.each_ref().map(Cell::get),
             hops: self.hops.get(),
+            coalesced: self.coalesced.get(),
             early_acks: self.early_acks.get(),
             connections_refused: self.connections_refused.get(),
             slow_connections_closed: self.slow_connections_closed.get(),
@@ -290,6 +298,8 @@ pub struct MetricsSnapshot {
     pub protocols: [ProtocolMetrics; WireProtocol::VARIANTS.len()],
     /// Parts of produce and fetch requests that were sent to another shard.
     pub hops: u64,
+    /// Produce requests after which their socket was left unread for the rest of a millisecond.
+    pub coalesced: u64,
     /// Batches that were acknowledged before they were committed, at the durability level `replicated`.
     pub early_acks: u64,
     /// Connections that were closed because of a limit on their number.
