@@ -8,11 +8,10 @@
 //! client connects to the shard of each partition, but Kafka clients do not know about shards, so on a host with
 //! several cores most of their requests take the slower path.
 
-use std::cell::{RefCell, RefMut};
-use std::ops::Range;
+mod inline;
+
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
@@ -24,13 +23,12 @@ use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules};
 use ouzel_protocol::{BatchError, BatchHeader, Codec, Durability, ErrorCode, ProducerId, ShardIndex};
 use ouzel_runtime::{pace, remote_oneshot};
-use ouzel_storage::CodecRunner;
 
+pub(crate) use self::inline::{TargetScratch, Targets, try_dispatch};
 use crate::connection::Connection;
-use crate::limits::INLINE_PARTITION_COUNT_MAX;
 use crate::net::connection_error::ConnectionError;
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
-use crate::partitions::inspection::{InlineInspector, InspectedBatch, inspect, read_whole};
+use crate::partitions::inspection::{InspectedBatch, inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
 use crate::partitions::owner;
 use crate::partitions::owners::{by_shard, routes};
@@ -38,171 +36,13 @@ use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
 use crate::requests::error_map;
-use crate::requests::partition_requests::{AppendOutcome, AppendRequest, CheckedBatch, NO_STAMP, PartitionRef};
+use crate::requests::partition_requests::{AppendOutcome, AppendRequest, NO_STAMP, PartitionRef};
 use crate::shard::connection_memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
 
-/// Distance between the batch that is appended and the one whose memory is prefetched, in batches. The batches of a
-/// request may belong to as many partitions, and none of these may be in the core's cache.
-const LOOK_AHEAD: usize = 8;
-
 /// Invalid records that the response to one request names. This bounds the memory for them, about 100 bytes each.
 const INVALID_RECORD_COUNT_MAX: usize = 16_384;
-
-/// A batch of a request that is read in the receive buffer.
-struct Target {
-    /// The position of the batch in the request's body.
-    batch: Range<usize>,
-    topic: Arc<Topic>,
-    partition: PartitionLeader,
-    inspected: Inspection,
-}
-
-/// The memory of one shard for the list of [`Targets`].
-#[derive(Default)]
-pub(crate) struct TargetScratch(RefCell<Vec<Target>>);
-
-/// The batches of a request that can be dispatched without waiting. Empties the list when it is dropped.
-pub(crate) struct Targets<'s> {
-    list: RefMut<'s, Vec<Target>>,
-    bytes: usize,
-}
-
-impl Drop for Targets<'_> {
-    fn drop(&mut self) {
-        self.list.clear();
-    }
-}
-
-impl<'s> Targets<'s> {
-    pub(crate) fn new(scratch: &'s TargetScratch) -> Self {
-        let list = scratch.0.borrow_mut();
-        assert!(list.is_empty(), "the last request has left no target");
-        Self { list, bytes: 0 }
-    }
-
-    /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, if its replica set has
-    /// no capacity, if the client may not write now, or if the request is too large for one turn.
-    pub(crate) fn add(&mut self, connection: &Connection, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
-        let state = &connection.state;
-        if connection.gate.check_topic(Operation::Write, at.topic_id).is_err() {
-            return false;
-        }
-        if self.list.len() == INLINE_PARTITION_COUNT_MAX || body.len() > CodecRunner::SHARD_BATCH_BYTES_MAX {
-            return false;
-        }
-
-        let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
-        let Ok(partition) = PartitionLeader::of(state, at, owned) else { return false };
-        let Some(journal_bytes) = partition.journal_bytes(batch.len()) else { return false };
-        let Some(range) = range_in(body, batch) else { return false };
-
-        self.bytes += journal_bytes;
-        self.list.push(Target { batch: range, topic, partition, inspected: Inspection::default() });
-        true
-    }
-
-    /// Inspects the records of all batches. Returns false if that takes longer than a slice, if a batch is malformed,
-    /// has an invalid record, needs a pass for its oldest timestamp, must be compressed again, or needs a verification.
-    fn inspect(&mut self, state: &ShardState, body: &[u8], now_ms: i64) -> bool {
-        let mut inspector = InlineInspector::new(state);
-        self.list.iter_mut().all(|target| {
-            let batch = &body[target.batch.clone()];
-            let rules = target.topic.config.rules();
-            let Ok(header) = parse_header(batch) else { return false };
-            if rules.compression().is_some_and(|(codec, _)| header.codec() != Ok(codec))
-                || needs_oldest_timestamp(&target.topic, &header)
-                || transactional_producer(&header).is_some()
-            {
-                return false;
-            }
-
-            let Some(inspected) = inspector.inspect(&header, batch, rules.compaction.is_some()) else { return false };
-            target.inspected = inspected;
-            inspected.fault(&record_rules(&target.topic, now_ms)).is_none()
-        })
-    }
-}
-
-/// Returns the producer of a batch if a transactional id governs it. That includes a plain batch in the name of a
-/// transactional producer, which could take that producer's sequences or fence it.
-fn transactional_producer(header: &BatchHeader) -> Option<ProducerId> {
-    let id = header.identity()?.id;
-    (header.is_transactional() || id.coordinator().is_some()).then_some(id)
-}
-
-/// Dispatches a request if there is capacity for its batches and they are quickly checked. Otherwise returns the
-/// request, and nothing has happened to it. `parse` checks the protocol's rules for the bytes of a batch, except its
-/// records.
-pub(crate) fn try_dispatch<C: ProduceConnection>(
-    connection: &Rc<C>,
-    mut pending: PendingProduce<C::Request>,
-    mut targets: Targets<'_>,
-    body: &[u8],
-    parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
-) -> Option<PendingProduce<C::Request>> {
-    let state = &connection.state;
-    let Some(mut reservation) = state.store.try_reserve(targets.bytes) else { return Some(pending) };
-    let now_ms = state.shard.wall_ms();
-    if !targets.inspect(state, body, now_ms) {
-        return Some(pending);
-    }
-
-    let mut appends = connection.producing().appends();
-    // The clocks are read once for all batches, because reading them costs as much as a small append.
-    let taken = state.shard.now();
-    let holder = &connection.gate.holder();
-    let mut coming = targets.list.iter();
-    coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
-
-    for Target { batch, topic, partition, inspected } in &*targets.list {
-        if let Some(target) = coming.next() {
-            target.partition.expect_append(target.batch.len());
-        }
-
-        let at = partition.at;
-        let bytes = &body[batch.clone()];
-        let reserved = partition.reserve_from(&mut reservation, bytes.len());
-        let batch = match check(state, topic, bytes).and_then(|()| parse(bytes)) {
-            Ok(header) => {
-                let log_append_ms = log_append_ms(topic, now_ms);
-                let header = stamp(header, bytes, inspected, log_append_ms);
-                let checked = CheckedBatch {
-                    header: &header,
-                    bytes,
-                    holder,
-                    min_insync_replicas: min_insync_replicas(topic, pending.acks),
-                    durability: topic.config.rules().durability,
-                    log_append_ms,
-                    protocol: None,
-                };
-                match partition.try_append(state, reserved, checked, taken) {
-                    Ok(batch) => batch,
-                    Err(error) => DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken),
-                }
-            }
-            Err(error) => DispatchedBatch::refused(error, taken),
-        };
-        appends.push(PartitionAppend { at, bytes: bytes.len(), batch, invalid_records: Box::default() });
-    }
-
-    if !targets.list.is_empty() {
-        connection.keep_payment();
-    }
-    drop(targets);
-
-    let appended = state.shard.now();
-    for append in &mut appends {
-        append.batch.outcome = append.batch.outcome.appended_at(appended);
-    }
-
-    // The batches were copied, so the body's memory can be released.
-    pending.resources.body = None;
-    let dispatched = DispatchedProduce { pending, appends, remote: Vec::new(), _compressed: Vec::new() };
-    respond_when_produced(connection, dispatched);
-    None
-}
 
 /// A batch in a body of its own, before it is checked.
 #[derive(Debug)]
@@ -514,6 +354,13 @@ async fn recompress(
         Either::Left((made, _)) => made.map_err(|error| refused(&error)),
         Either::Right(_) => Err(ErrorCode::ShuttingDown),
     }
+}
+
+/// Returns the producer of a batch if a transactional id governs it. That includes a plain batch in the name of a
+/// transactional producer, which could take that producer's sequences or fence it.
+fn transactional_producer(header: &BatchHeader) -> Option<ProducerId> {
+    let id = header.identity()?.id;
+    (header.is_transactional() || id.coordinator().is_some()).then_some(id)
 }
 
 /// Returns the replicas that must have a batch. Its owner asks for no more than the partition has.
