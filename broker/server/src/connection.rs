@@ -344,6 +344,14 @@ impl Connection {
         ConnectionError::Closed
     }
 
+    /// Takes the memory for a copy of `bytes` that have already arrived, unless that would mean waiting.
+    pub(crate) fn try_reserve_body(&self, bytes: usize) -> Option<BodyPermits> {
+        Some(BodyPermits {
+            _of_connection: self.body_bytes.try_acquire(bytes)?,
+            _of_shard: self.state.memory.connections.try_reserve_body(bytes, bytes)?,
+        })
+    }
+
     /// Takes the memory for the next part of a body. `taken` bytes of the body are in memory already.
     async fn body_memory(
         &self,

@@ -235,8 +235,8 @@ mod timed {
         assert!(by_kafka <= 1.0, "{by_kafka} copies of each byte that Kafka's clients are sent");
         assert!(produced_by_kafka.allocations <= 2.0 && produced_by_kafka.copies <= 2.02, "{produced_by_kafka:?}");
         assert!(fetched_by_kafka.allocations <= 2.0, "{fetched_by_kafka:?}");
-        // The body of a request across shards leaves the receive buffer, which is a third copy.
-        assert!(produced_across.allocations <= 22.0 && produced_across.copies <= 3.02, "{produced_across:?}");
+        // A batch for another shard leaves the receive buffer, which is a third copy.
+        assert!(produced_across.allocations <= 12.0 && produced_across.copies <= 3.02, "{produced_across:?}");
         assert!(fetched_across.allocations <= 22.0, "{fetched_across:?}");
         let without_session = cheapest(|costs| costs.2);
         assert!(without_session.allocations <= 2.0 && without_session.system_calls <= 4.0, "{without_session:?}");

@@ -39,6 +39,11 @@ impl DispatchedBatch {
         Self { outcome: AppendOutcome::refused(error, now), ack: None }
     }
 
+    /// Returns a placeholder for a batch whose owner has yet to report its outcome.
+    pub(crate) fn unanswered(now: Instant) -> Self {
+        Self::refused(ErrorCode::Unknown, now)
+    }
+
     /// Returns a batch that the partition's owner has not appended, and remembers the refusal for the producer's next
     /// batches (rule J17). A sequence error makes the producer reset its sequences, although a newer leader may have
     /// the missing batches, so that error waits until our leadership is confirmed (rule G22).

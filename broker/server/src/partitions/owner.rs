@@ -26,7 +26,7 @@ use crate::partitions::log::PartitionLog;
 use crate::requests::error_map;
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::{
-    AppendRequest, KnownProducer, LogPoint, OffsetOutcome, PartitionRef, PartitionStatus,
+    AppendRequest, BatchList, KnownProducer, LogPoint, OffsetOutcome, PartitionRef, PartitionStatus,
 };
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::change_tiers;
@@ -37,8 +37,8 @@ use crate::shard::status;
 /// Appends batches in order. When this returns, their positions in the log are fixed (dispatched). Waits only for
 /// capacity in the journal and in memory, and for its turn between two batches. A transactional batch of a client has
 /// only its position among the batches of its producer then, and keeps its bytes until it is produced.
-pub(crate) async fn append(state: &Rc<ShardState>, requests: Vec<AppendRequest>) -> Vec<DispatchedBatch> {
-    let mut dispatched = Vec::with_capacity(requests.len());
+pub(crate) async fn append(state: &Rc<ShardState>, requests: BatchList<AppendRequest>) -> BatchList<DispatchedBatch> {
+    let mut dispatched = BatchList::with_capacity(requests.len());
     for request in requests {
         // Unlike `pace`, this cannot end the request, whose permits must outlast the batches that are dispatched.
         if !dispatched.is_empty() && is_turn_over() {

@@ -3,10 +3,9 @@
 //! that before it parses the next frame. The request is *produced* once every batch has reached its topic's durability
 //! level, and `produce_queues.rs` then sends the response.
 //!
-//! If all partitions belong to this shard and there is capacity for the batches, the request takes a fast path that
-//! reads them straight from the receive buffer without allocating. Any other request gets a body of its own. The native
-//! client connects to the shard of each partition, but Kafka clients do not know about shards, so on a host with
-//! several cores most of their requests take the slower path.
+//! Most requests need no waiting and take the fast path in `produce/inline.rs`, whichever shards own their partitions.
+//! This file has the general path, which can wait for capacity and spread its checks over many turns, and the checks
+//! that both paths share.
 
 mod inline;
 
@@ -19,10 +18,10 @@ use ouzel_broker_core::Topic;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::batch::{Magic, check_produced, parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules};
 use ouzel_protocol::{BatchError, BatchHeader, Codec, Durability, ErrorCode, ProducerId, ShardIndex};
 use ouzel_runtime::{pace, remote_oneshot};
+use smallvec::{SmallVec, smallvec};
 
 pub(crate) use self::inline::{TargetScratch, Targets, try_dispatch};
 use crate::connection::Connection;
@@ -36,7 +35,7 @@ use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, RemoteAppend, respond_when_produced,
 };
 use crate::requests::error_map;
-use crate::requests::partition_requests::{AppendOutcome, AppendRequest, NO_STAMP, PartitionRef};
+use crate::requests::partition_requests::{AppendOutcome, AppendRequest, BatchList, NO_STAMP, PartitionRef};
 use crate::shard::connection_memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
@@ -67,7 +66,9 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 
     let mut appends = connection.producing().appends();
     appends.reserve(batches.len());
-    let mut owners: Vec<_> = by_shard(&routes).into_iter().map(OwnerBatches::with_room).collect();
+    // A long list that had to grow would be copied in one turn.
+    let with_room = |(shard, indices): (ShardIndex, Vec<usize>)| OwnerBatches::with_capacity(shard, indices.len());
+    let mut owners: Vec<_> = by_shard(&routes).into_iter().map(with_room).collect();
     let mut checks = RequestChecks::default();
     let protocol = Some(C::transaction_protocol(&pending.request));
     let mut is_any_parked = false;
@@ -76,7 +77,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         pace().await;
         let allowed = connection.gate.check_topic(Operation::Write, at.topic_id);
         let length = bytes.len();
-        let header = parse_header(&bytes);
+        let header = parse_header(&bytes).ok();
         let mut request = match (refused, allowed, route) {
             (Some(error), _, _) | (None, Err(error), _) | (None, Ok(()), &Err(error)) => Err(error),
             (None, Ok(()), Ok(route)) => {
@@ -93,13 +94,10 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
             request = allowed.and(request).map(|request| AppendRequest { protocol, ..request });
         }
 
-        if let (Err(error), Ok(header)) = (&request, &header) {
-            let holder = connection.gate.holder();
-            state.partitions.refusals.borrow_mut().note_refused(at, &holder, header, *error, state.shard.wall_ms());
-        }
-
-        let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
-        let batch = DispatchedBatch::refused(error, state.shard.now());
+        let batch = match &request {
+            Ok(_) => DispatchedBatch::unanswered(state.shard.now()),
+            Err(error) => refuse(connection, at, header, *error),
+        };
         appends.push(PartitionAppend { at, bytes: length, batch, invalid_records: checks.take_invalid() });
 
         if let (Ok(mut request), Ok(route)) = (request, route) {
@@ -107,8 +105,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
                 request.holder = connection.gate.holder();
             }
             let owner = owners.iter_mut().find(|owner| owner.shard == route.shard).expect("each route has an owner");
-            owner.indices.push(appends.len() - 1);
-            owner.batches.push(request);
+            owner.push(appends.len() - 1, request);
         }
     }
 
@@ -116,20 +113,21 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         return connection.fail(&error);
     }
 
-    let mut local = (Vec::new(), Vec::new());
-    let mut remote = Vec::new();
-    for OwnerBatches { shard, indices, batches } in owners.into_iter().filter(|owner| !owner.batches.is_empty()) {
-        assert_eq!(indices.len(), batches.len());
-        if shard == state.index {
-            local = (indices, batches);
+    let mut local = None;
+    let mut remote = SmallVec::new();
+    for owner in owners.into_iter().filter(|owner| !owner.batches.is_empty()) {
+        if owner.shard == state.index {
+            local = Some(owner);
         } else {
-            remote.push(RemoteAppend { indices, outcomes: send_to_owner(state, shard, batches) });
+            remote.push(owner.send(state));
         }
     }
 
     // This is the last step, because waiting for capacity on this shard must not hold up batches for other shards.
-    for (index, batch) in local.0.into_iter().zip(owner::append(state, local.1).await) {
-        appends[index].batch = batch;
+    if let Some(OwnerBatches { indices, batches, .. }) = local {
+        for (index, batch) in indices.into_iter().zip(owner::append(state, batches).await) {
+            appends[index].batch = batch;
+        }
     }
 
     if remote.is_empty() && !is_any_parked {
@@ -151,7 +149,7 @@ pub(crate) async fn append_durably(
     let parse = |batch: &[u8]| check_produced(batch).map_err(|error| refused(&error));
     let mut checks = RequestChecks::default();
     let request = check_whole(state, (topic, -1), at, batch, &mut checks, parse).await?;
-    let mut dispatched = owner::append(state, vec![request]).await;
+    let mut dispatched = owner::append(state, smallvec![request]).await;
     produced(state, &mut dispatched).await;
 
     match dispatched[0].outcome {
@@ -165,34 +163,43 @@ pub(crate) async fn append_durably(
 struct OwnerBatches {
     shard: ShardIndex,
     /// Their indices in the request.
-    indices: Vec<usize>,
-    batches: Vec<AppendRequest>,
+    indices: BatchList<usize>,
+    batches: BatchList<AppendRequest>,
 }
 
 impl OwnerBatches {
-    /// Returns empty lists with room for the batches at these indices. A long list would grow in one turn.
-    fn with_room((shard, mut indices): (ShardIndex, Vec<usize>)) -> Self {
-        let batches = Vec::with_capacity(indices.len());
-        indices.clear();
-        Self { shard, indices, batches }
+    fn with_capacity(shard: ShardIndex, count: usize) -> Self {
+        Self { shard, indices: BatchList::with_capacity(count), batches: BatchList::with_capacity(count) }
+    }
+
+    fn push(&mut self, index: usize, batch: AppendRequest) {
+        self.indices.push(index);
+        self.batches.push(batch);
+    }
+
+    /// Queues the batches for their owner, with the refusals that their producers have had on this shard.
+    fn send(mut self, state: &ShardState) -> RemoteAppend {
+        for request in &mut self.batches {
+            if let Some(stamp) = request.header.producer() {
+                request.refused_before = state.partitions.refusals.borrow_mut().take(request.at, stamp);
+            }
+        }
+
+        let (response, outcomes) = remote_oneshot::channel();
+        state.metrics.hopped();
+        state.link(self.shard).dispatch(ProducePart { appends: self.batches, response });
+        RemoteAppend { indices: self.indices, outcomes }
     }
 }
 
-/// Queues batches for the shard that owns their partitions, with the refusals that their producers have had here.
-fn send_to_owner(
-    state: &ShardState,
-    owner: ShardIndex,
-    mut appends: Vec<AppendRequest>,
-) -> remote_oneshot::Receiver<Vec<AppendOutcome>> {
-    for request in &mut appends {
-        let stamp = request.header.producer();
-        request.refused_before = stamp.and_then(|stamp| state.partitions.refusals.borrow_mut().take(request.at, stamp));
+/// Refuses a batch before it reaches its owner, and remembers that for the producer's next batches (rule J17).
+fn refuse(connection: &Connection, at: PartitionRef, header: Option<BatchHeader>, error: ErrorCode) -> DispatchedBatch {
+    let state = &connection.state;
+    if let Some(header) = header {
+        let holder = connection.gate.holder();
+        state.partitions.refusals.borrow_mut().note_refused(at, &holder, &header, error, state.shard.wall_ms());
     }
-
-    let (response, outcomes) = remote_oneshot::channel();
-    state.metrics.hopped();
-    state.link(owner).dispatch(ProducePart { appends, response });
-    outcomes
+    DispatchedBatch::refused(error, state.shard.now())
 }
 
 /// Refuses the batches whose client has lost its rights while it waited for the checks (rule Q3).
@@ -203,7 +210,7 @@ fn refuse_denied(
 ) -> Result<(), ConnectionError> {
     connection.gate.check_login()?;
     for OwnerBatches { indices, batches, .. } in owners {
-        let mut checked = std::mem::replace(indices, Vec::with_capacity(batches.len())).into_iter();
+        let mut checked = std::mem::replace(indices, BatchList::with_capacity(batches.len())).into_iter();
         batches.retain(|request| {
             let index = checked.next().expect("each batch has an index");
             let allowed = connection.gate.check_topic(Operation::Write, request.at.topic_id);

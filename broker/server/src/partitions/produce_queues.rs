@@ -15,6 +15,7 @@ use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
 use ouzel_runtime::remote_oneshot::Receiver;
+use smallvec::{SmallVec, smallvec};
 
 use crate::connection::Connection;
 use crate::connection::request::RequestResources;
@@ -23,7 +24,7 @@ use crate::limits::WORK_FREE_BYTES;
 use crate::net::connection_error::ConnectionError;
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
 use crate::requests::paced::pace_partitions;
-use crate::requests::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
+use crate::requests::partition_requests::{AppendOutcome, BatchList, PartitionRef, TransactionProtocol};
 use crate::shard::connection_memory::BodyGrant;
 use crate::shard::state::ShardState;
 
@@ -123,15 +124,15 @@ impl AsMut<DispatchedBatch> for PartitionAppend {
 /// The batches of a request that one other shard appends.
 pub(crate) struct RemoteAppend {
     /// Their indices in the request.
-    pub(crate) indices: Vec<usize>,
-    pub(crate) outcomes: Receiver<Vec<AppendOutcome>>,
+    pub(crate) indices: BatchList<usize>,
+    pub(crate) outcomes: Receiver<BatchList<AppendOutcome>>,
 }
 
 /// A dispatched request.
 pub(crate) struct DispatchedProduce<R> {
     pub(crate) pending: PendingProduce<R>,
     pub(crate) appends: Vec<PartitionAppend>,
-    pub(crate) remote: Vec<RemoteAppend>,
+    pub(crate) remote: SmallVec<[RemoteAppend; 1]>,
     /// Memory of batches that were compressed again, until the other shards have them.
     pub(crate) _compressed: Vec<BodyGrant>,
 }
@@ -227,7 +228,8 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
         pace_partitions(appends.len()).await;
         let has_hopped = !remote.is_empty();
         for RemoteAppend { indices, outcomes } in remote {
-            let gone = || vec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];
+            let gone =
+                || smallvec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];
             let outcomes = outcomes.await.unwrap_or_else(|_| gone());
             for (index, outcome) in indices.iter().zip(outcomes) {
                 if let Some(append) = appends.get_mut(*index) {

@@ -9,6 +9,7 @@ use ouzel_protocol::{
 use ouzel_runtime::Instant;
 use ouzel_storage::PartitionSegments;
 use ouzel_storage::producers::RefusedBatches;
+use smallvec::SmallVec;
 
 /// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +51,10 @@ impl TransactionProtocol {
 
 /// Append time of a batch that keeps its producer's timestamps.
 pub(crate) const NO_STAMP: i64 = -1;
+
+/// A list with an entry for each batch that a request has for one shard. There is often just one, because librdkafka
+/// sends a request per partition, and other clients spread theirs over all shards.
+pub(crate) type BatchList<T> = SmallVec<[T; 1]>;
 
 /// A checked batch on its way to the owner of its partition.
 #[derive(Debug)]

@@ -27,7 +27,7 @@ use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 use crate::limits;
 use crate::peers::call::Queue;
-use crate::requests::partition_requests::{AppendOutcome, AppendRequest};
+use crate::requests::partition_requests::{AppendOutcome, AppendRequest, BatchList};
 use crate::shard::calls::{Call, CallLink, ShardGone};
 use crate::shard::controller_messages::{ControllerMessage, Shortfall};
 use crate::shard::state::ShardState;
@@ -35,8 +35,8 @@ use crate::shard::state::ShardState;
 /// The batches of one produce request that belong to one shard.
 #[derive(Debug)]
 pub(crate) struct ProducePart {
-    pub(crate) appends: Vec<AppendRequest>,
-    pub(crate) response: Sender<Vec<AppendOutcome>>,
+    pub(crate) appends: BatchList<AppendRequest>,
+    pub(crate) response: Sender<BatchList<AppendOutcome>>,
 }
 
 /// All parts that one shard had for another in one turn, in the order in which they were dispatched.

@@ -195,13 +195,18 @@ impl TopicTable {
 
     /// Returns the owner of a partition. Any shard can ask.
     pub(crate) fn route(&self, at: PartitionRef) -> Result<Route, ErrorCode> {
+        self.led_by_node(at).map(|(partition, topic)| Route { shard: partition.shard, topic })
+    }
+
+    /// Returns a partition with its topic if any shard of this node leads it.
+    pub(crate) fn led_by_node(&self, at: PartitionRef) -> Result<(Partition, Arc<Topic>), ErrorCode> {
         let image = self.image.borrow();
         let topic = image.topic(at.topic_id).ok_or(at.unknown_topic())?;
         let partition = self.resolve(topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?);
         match partition.leader {
             None => Err(ErrorCode::LeaderNotAvailable),
             Some(leader) if leader != self.node => Err(ErrorCode::NotLeader),
-            Some(_) => Ok(Route { shard: partition.shard, topic: Arc::clone(topic) }),
+            Some(_) => Ok((partition, Arc::clone(topic))),
         }
     }
 

@@ -142,7 +142,7 @@ impl KafkaConnection {
     }
 }
 
-/// Dispatches a request if `partitions/produce.rs` can do that without waiting. Otherwise returns the request.
+/// Dispatches a request if `partitions/produce/inline.rs` can do that without waiting. Otherwise returns the request.
 pub(crate) fn try_dispatch(
     connection: &Rc<KafkaConnection>,
     header: Header,

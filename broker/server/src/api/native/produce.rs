@@ -73,7 +73,7 @@ impl ProduceConnection for NativeConnection {
     }
 }
 
-/// Dispatches a request if `partitions/produce.rs` can do that without waiting. Otherwise returns the request.
+/// Dispatches a request if `partitions/produce/inline.rs` can do that without waiting. Otherwise returns the request.
 pub(crate) fn try_dispatch(
     connection: &Rc<NativeConnection>,
     mut incoming: ReceivedRequest<FrameHeader>,

@@ -1,20 +1,27 @@
-//! The fast path for produce requests, which dispatches a whole request in one turn or leaves it untouched.
+//! The fast path for produce requests, which dispatches a whole request in one turn or leaves it untouched. It reads
+//! the batches in the receive buffer, appends those of this shard without allocating, and copies each of the others
+//! once for its owner. Kafka clients don't know about shards, so on a large host nearly all of their batches hop.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ouzel_broker_core::Topic;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::batch::parse_header;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::Inspection;
-use ouzel_protocol::{BatchHeader, ErrorCode};
+use ouzel_protocol::{BatchHeader, ErrorCode, ShardIndex};
+use ouzel_runtime::counting;
 use ouzel_storage::CodecRunner;
+use smallvec::SmallVec;
 
 use super::{
-    check, log_append_ms, min_insync_replicas, needs_oldest_timestamp, record_rules, stamp, transactional_producer,
+    OwnerBatches, check, log_append_ms, min_insync_replicas, needs_oldest_timestamp, record_rules, refuse, stamp,
+    transactional_producer,
 };
 use crate::connection::Connection;
 use crate::limits::INLINE_PARTITION_COUNT_MAX;
@@ -24,7 +31,7 @@ use crate::partitions::leader::PartitionLeader;
 use crate::partitions::produce_queues::{
     DispatchedProduce, PartitionAppend, PendingProduce, ProduceConnection, respond_when_produced,
 };
-use crate::requests::partition_requests::{CheckedBatch, PartitionRef};
+use crate::requests::partition_requests::{AppendRequest, CheckedBatch, PartitionRef};
 use crate::shard::state::ShardState;
 
 /// Distance between the batch that is appended and the one whose memory is prefetched, in batches. The batches of a
@@ -35,9 +42,25 @@ const LOOK_AHEAD: usize = 8;
 struct Target {
     /// The position of the batch in the request's body.
     batch: Range<usize>,
+    at: PartitionRef,
     topic: Arc<Topic>,
-    partition: PartitionLeader,
+    owner: Owner,
     inspected: Inspection,
+}
+
+/// The shard that appends a batch.
+enum Owner {
+    Local(PartitionLeader),
+    Remote(ShardIndex),
+}
+
+impl Target {
+    /// Prefetches the memory that a local append will touch.
+    fn expect_append(&self) {
+        if let Owner::Local(partition) = &self.owner {
+            partition.expect_append(self.batch.len());
+        }
+    }
 }
 
 /// The memory of one shard for the list of [`Targets`].
@@ -47,7 +70,10 @@ pub(crate) struct TargetScratch(RefCell<Vec<Target>>);
 /// The batches of a request that can be dispatched without waiting. Empties the list when it is dropped.
 pub(crate) struct Targets<'s> {
     list: RefMut<'s, Vec<Target>>,
-    bytes: usize,
+    /// The capacity that the batches need in this shard's journal.
+    journal_bytes: usize,
+    /// The size of the batches for other shards.
+    remote_bytes: usize,
 }
 
 impl Drop for Targets<'_> {
@@ -60,11 +86,11 @@ impl<'s> Targets<'s> {
     pub(crate) fn new(scratch: &'s TargetScratch) -> Self {
         let list = scratch.0.borrow_mut();
         assert!(list.is_empty(), "the last request has left no target");
-        Self { list, bytes: 0 }
+        Self { list, journal_bytes: 0, remote_bytes: 0 }
     }
 
-    /// Adds a batch of `body`. Returns false if this shard does not own or know its partition, if its replica set has
-    /// no capacity, if the client may not write now, or if the request is too large for one turn.
+    /// Adds a batch of `body`. Returns false if this node does not lead or know its partition, if its replica set on
+    /// this shard has no capacity, if the client may not write now, or if the request is too large for one turn.
     pub(crate) fn add(&mut self, connection: &Connection, at: PartitionRef, body: &[u8], batch: &[u8]) -> bool {
         let state = &connection.state;
         if connection.gate.check_topic(Operation::Write, at.topic_id).is_err() {
@@ -74,13 +100,19 @@ impl<'s> Targets<'s> {
             return false;
         }
 
-        let Ok((owned, topic)) = state.topics.owned_with_topic(at) else { return false };
-        let Ok(partition) = PartitionLeader::of(state, at, owned) else { return false };
-        let Some(journal_bytes) = partition.journal_bytes(batch.len()) else { return false };
+        let Ok((partition, topic)) = state.topics.led_by_node(at) else { return false };
         let Some(range) = range_in(body, batch) else { return false };
+        let owner = if partition.shard == state.index {
+            let Ok(leader) = PartitionLeader::of(state, at, partition) else { return false };
+            let Some(journal_bytes) = leader.journal_bytes(batch.len()) else { return false };
+            self.journal_bytes += journal_bytes;
+            Owner::Local(leader)
+        } else {
+            self.remote_bytes += batch.len();
+            Owner::Remote(partition.shard)
+        };
 
-        self.bytes += journal_bytes;
-        self.list.push(Target { batch: range, topic, partition, inspected: Inspection::default() });
+        self.list.push(Target { batch: range, at, topic, owner, inspected: Inspection::default() });
         true
     }
 
@@ -117,27 +149,40 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode>,
 ) -> Option<PendingProduce<C::Request>> {
     let state = &connection.state;
-    let Some(mut reservation) = state.store.try_reserve(targets.bytes) else { return Some(pending) };
+    // The general path shares a body that has memory of its own with the owners, which is cheaper than copying it.
+    if targets.remote_bytes > 0 && pending.resources.body.is_some() {
+        return Some(pending);
+    }
+
+    let Some(mut reservation) = state.store.try_reserve(targets.journal_bytes) else { return Some(pending) };
     let now_ms = state.shard.wall_ms();
     if !targets.inspect(state, body, now_ms) {
         return Some(pending);
     }
 
+    // The batches are about to be copied, so only those for other shards need memory from now on.
+    if targets.remote_bytes == 0 {
+        pending.resources.body = None;
+    } else {
+        let Some(permits) = connection.try_reserve_body(targets.remote_bytes) else { return Some(pending) };
+        pending.resources.body = Some(permits);
+    }
+
     let mut appends = connection.producing().appends();
+    let mut owners = SmallVec::new();
     // The clocks are read once for all batches, because reading them costs as much as a small append.
     let taken = state.shard.now();
     let holder = &connection.gate.holder();
     let mut coming = targets.list.iter();
-    coming.by_ref().take(LOOK_AHEAD).for_each(|target| target.partition.expect_append(target.batch.len()));
+    coming.by_ref().take(LOOK_AHEAD).for_each(Target::expect_append);
 
-    for Target { batch, topic, partition, inspected } in &*targets.list {
+    for Target { batch, at, topic, owner, inspected } in &*targets.list {
         if let Some(target) = coming.next() {
-            target.partition.expect_append(target.batch.len());
+            target.expect_append();
         }
 
-        let at = partition.at;
+        let at = *at;
         let bytes = &body[batch.clone()];
-        let reserved = partition.reserve_from(&mut reservation, bytes.len());
         let batch = match check(state, topic, bytes).and_then(|()| parse(bytes)) {
             Ok(header) => {
                 let log_append_ms = log_append_ms(topic, now_ms);
@@ -151,12 +196,20 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
                     log_append_ms,
                     protocol: None,
                 };
-                match partition.try_append(state, reserved, checked, taken) {
-                    Ok(batch) => batch,
-                    Err(error) => DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken),
+                match owner {
+                    Owner::Local(partition) => {
+                        let reserved = partition.reserve_from(&mut reservation, bytes.len());
+                        partition.try_append(state, reserved, checked, taken).unwrap_or_else(|error| {
+                            DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken)
+                        })
+                    }
+                    Owner::Remote(shard) => {
+                        batches_for(&mut owners, *shard).push(appends.len(), copy_for_owner(at, checked));
+                        DispatchedBatch::unanswered(taken)
+                    }
                 }
             }
-            Err(error) => DispatchedBatch::refused(error, taken),
+            Err(error) => refuse(connection, at, parse_header(bytes).ok(), error),
         };
         appends.push(PartitionAppend { at, bytes: bytes.len(), batch, invalid_records: Box::default() });
     }
@@ -171,9 +224,32 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
         append.batch.outcome = append.batch.outcome.appended_at(appended);
     }
 
-    // The batches were copied, so the body's memory can be released.
-    pending.resources.body = None;
-    let dispatched = DispatchedProduce { pending, appends, remote: Vec::new(), _compressed: Vec::new() };
-    respond_when_produced(connection, dispatched);
+    let remote = owners.into_iter().map(|batches| batches.send(state)).collect();
+    respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: Vec::new() });
     None
+}
+
+/// Returns the list for an owner, which is added if this is its first batch.
+fn batches_for(owners: &mut SmallVec<[OwnerBatches; 1]>, shard: ShardIndex) -> &mut OwnerBatches {
+    let index = owners.iter().position(|owner| owner.shard == shard).unwrap_or_else(|| {
+        owners.push(OwnerBatches::with_capacity(shard, 0));
+        owners.len() - 1
+    });
+    &mut owners[index]
+}
+
+/// Copies a batch out of the receive buffer, so that it can be sent to another shard.
+fn copy_for_owner(at: PartitionRef, batch: CheckedBatch<'_>) -> AppendRequest {
+    counting::copied(batch.bytes.len());
+    AppendRequest {
+        at,
+        header: *batch.header,
+        batch: Bytes::copy_from_slice(batch.bytes),
+        min_insync_replicas: batch.min_insync_replicas,
+        durability: batch.durability,
+        log_append_ms: batch.log_append_ms,
+        protocol: batch.protocol,
+        refused_before: None,
+        holder: if batch.header.producer().is_some() { batch.holder.clone() } else { Holder::UNKNOWN },
+    }
 }
