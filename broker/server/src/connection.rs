@@ -92,6 +92,9 @@ pub(crate) struct Connection {
     pub(crate) is_handling: Cell<bool>,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,
+    /// The bytes of records that the next fetch will probably return, which is as many as the last one did. `None` if
+    /// there has been no fetch, or this guess has just proved too low.
+    pub(crate) expected_fetch_bytes: Cell<Option<usize>>,
     /// Where the next fetches start, if one of our limits has cut responses short (`partitions/read_order.rs`). A
     /// client may fetch several sets of partitions on one connection, so there is one for each set, the newest last.
     pub(crate) resume_points: RefCell<Vec<ResumePoint>>,
@@ -135,6 +138,7 @@ impl Connection {
             response_turn: Semaphore::new(1),
             is_handling: Cell::new(false),
             reads_disk: Cell::new(false),
+            expected_fetch_bytes: Cell::new(None),
             resume_points: RefCell::default(),
             gate,
             transactional_ids: TransactionalIds::default(),

@@ -51,6 +51,33 @@ async fn recv_all(socket: &Socket) -> Vec<u8> {
 }
 
 #[test]
+fn a_pause_delays_the_next_receive_and_loses_no_bytes() {
+    on_shard(|shard| async move {
+        let (socket, mut peer) = pair_with_std(&shard).await;
+        peer.set_nodelay(true).expect("an open socket");
+        let mut received = Vec::new();
+
+        // A pause finds the multishot receive running in the first round, and no receive in the later ones.
+        peer.write_all(b"a").expect("sent");
+        received.extend_from_slice(&socket.recv().await.expect("no error").expect("bytes"));
+        for piece in [b"b", b"c", b"d"] {
+            let until = shard.now() + Duration::from_millis(20);
+            socket.pause_receiving(Some(until));
+            peer.write_all(piece).expect("sent");
+            received.extend_from_slice(&socket.recv().await.expect("no error").expect("bytes"));
+            assert!(shard.now() >= until);
+        }
+
+        socket.pause_receiving(Some(shard.now() + Duration::from_secs(3_600)));
+        socket.pause_receiving(None);
+        peer.write_all(b"e").expect("sent");
+        drop(peer);
+        received.extend(recv_all(&socket).await);
+        assert_eq!(received, b"abcde");
+    });
+}
+
+#[test]
 fn many_connections_get_their_own_bytes_back() {
     const CONNECTIONS: usize = 64;
     on_shard(|shard| async move {

@@ -3,16 +3,19 @@
 //! the new bytes and wake it once they may be enough. A parked fetch keeps its plan but no records, because memory for
 //! records is reserved just before a read and held until the response has been sent.
 
-use std::pin::Pin;
+mod read;
+
 use std::rc::Rc;
 
-use futures_util::future::select_all;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, select_all};
+use ouzel_protocol::ShardIndex;
 use ouzel_protocol::access::{Operation, QuotaKey};
-use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::Instant;
 
+use self::read::{EmptyRead, RoutedFetch};
 use crate::connection::Connection;
-use crate::connection::records_permit::{RecordsDemand, RecordsPermit, unshare};
+use crate::connection::records_permit::{RecordsPermit, unshare};
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::partitions::log::Viewer;
@@ -21,10 +24,7 @@ use crate::partitions::owners::{by_shard, routes};
 use crate::partitions::read_order::{ReadOrder, has_backlog};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
-use crate::requests::read_limit::{FirstBatch, ReadLimit};
-use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
-use crate::shard::topic_table::Route;
 
 /// The limits of a fetch: when it gets its response, how many bytes, and from which replicas.
 #[derive(Clone, Copy, Debug)]
@@ -34,9 +34,6 @@ pub(crate) struct FetchLimits {
     pub(crate) deadline: Instant,
     pub(crate) viewer: Viewer,
 }
-
-/// The shard that serves each partition of a fetch, and the consumer that they were chosen for.
-type Sources<'a> = (&'a [Result<Route, ErrorCode>], Viewer);
 
 /// The records that a fetch has read.
 pub(crate) struct Collected {
@@ -59,6 +56,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
     let arrived = state.shard.now();
     let mut seen = Vec::new();
+    let mut empty_read = None;
     loop {
         let turn = connection.fetch_turn(deadline).await?;
         let mut routes = routes(state, requests.iter().map(|request| request.as_ref().at)).await;
@@ -80,8 +78,8 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         }
 
         let quota_bytes = connection.fetch_bytes_max();
-        let Collected { mut outcomes, permit, order } =
-            read_within_memory(connection, &routes, arrived, requests, &fetch_limits, quota_bytes).await?;
+        let fetch = RoutedFetch { connection, requests, routes: &routes, limits: fetch_limits, arrived };
+        let Collected { mut outcomes, permit, order } = fetch.read(quota_bytes, empty_read.take()).await?;
         assert_eq!(outcomes.len(), requests.len());
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
 
@@ -110,6 +108,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
                 state.metrics.read(request.as_ref().at.topic_id, outcome.bytes(), || state.shard.now());
                 state.partitions.traffic.count_fetched(request.as_ref().at, outcome.bytes());
             }
+            connection.expected_fetch_bytes.set(Some(read_bytes));
             order.advance(connection, requests, &outcomes, viewer.isolation).await;
             return Ok(Collected { outcomes, permit, order });
         }
@@ -120,11 +119,21 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let wanted_bytes = if is_left_out(requests, &outcomes, viewer) { 0 } else { bytes_min.min(bytes_max) };
         let missing_bytes = wanted_bytes.saturating_sub(read_bytes);
 
-        drop((outcomes, permit, order, turn));
-        if marks.iter().all(|mark| matches!(mark, Awaited::Records { .. })) {
+        let is_caught_up = marks.iter().all(|mark| matches!(mark, Awaited::Records { .. }));
+        if is_caught_up {
             connection.note_caught_up();
         }
-        park(connection, (&routes, viewer), requests, &marks, missing_bytes, deadline).await;
+
+        // If any record is enough, the owners that wake us have all that we need, and the others aren't asked again.
+        // In any other case the outcomes are dropped here, because a parked fetch must not hold records.
+        let is_any_record_enough = is_caught_up && read_bytes == 0 && missing_bytes == 1;
+        let empty_outcomes = is_any_record_enough.then_some(outcomes);
+        drop((permit, order, turn));
+
+        let woken_by = park(&fetch, &marks, missing_bytes).await;
+        if state.shard.now() < deadline {
+            empty_read = empty_outcomes.zip(woken_by).map(|(outcomes, woken_by)| EmptyRead { outcomes, woken_by });
+        }
         seen = marks;
     }
 }
@@ -146,44 +155,6 @@ pub(crate) fn withhold_denied<Read: AsRef<ReadRequest>>(
         }
     }
     Ok(())
-}
-
-/// Reserves memory and reads. If the first batch turns out to be too large for that memory, reserves its real size and
-/// reads again.
-async fn read_within_memory<Read: AsRef<ReadRequest>>(
-    connection: &Connection,
-    routes: &[Result<Route, ErrorCode>],
-    arrived: Instant,
-    requests: &[Read],
-    fetch_limits: &FetchLimits,
-    quota_bytes: usize,
-) -> Result<Collected, ConnectionError> {
-    let requested_bytes = fetch_limits.bytes_max as usize;
-    let allowed_bytes = requested_bytes.min(quota_bytes);
-    let partitions_bytes = requests.iter().map(|request| request.as_ref().bytes_max).fold(0, usize::saturating_add);
-
-    let mut first_batch_bytes = 0;
-    loop {
-        let bytes_max = allowed_bytes.min(partitions_bytes.saturating_add(first_batch_bytes));
-        let mut permit = connection.reserve_records(RecordsDemand { bytes_max, first_batch_bytes }).await?;
-
-        let first_batch = match quota_bytes {
-            0 => FirstBatch::WithinLimit,
-            _ => FirstBatch::covered_by(permit.bytes(), first_batch_bytes),
-        };
-        let limit = ReadLimit { bytes_max: allowed_bytes.min(permit.bytes()), first_batch };
-        let is_clients_choice = limit.bytes_max == requested_bytes && requested_bytes < partitions_bytes;
-        let order = ReadOrder::new(connection, requests, routes, is_clients_choice).await;
-        let outcomes = read(&connection.state, (routes, fetch_limits.viewer), arrived, requests, &order, limit).await;
-
-        match outcomes.iter().find_map(|outcome| outcome.oversized_bytes) {
-            Some(bytes) => first_batch_bytes = bytes,
-            None => {
-                connection.trim_records(&mut permit, outcomes.iter().map(ReadOutcome::bytes).sum());
-                return Ok(Collected { outcomes, permit, order });
-            }
-        }
-    }
 }
 
 /// Returns whether nothing was read although there are records, because no first batch was small enough.
@@ -218,79 +189,23 @@ fn is_enough<Read: AsRef<ReadRequest>>(
     bytes > 0 && requests.iter().zip(outcomes).any(is_behind)
 }
 
-/// Reads from one owner after the other until the limit is used up.
-async fn read<Read: AsRef<ReadRequest>>(
-    state: &Rc<ShardState>,
-    (routes, viewer): Sources<'_>,
-    arrived: Instant,
-    requests: &[Read],
-    order: &ReadOrder,
-    mut limit: ReadLimit,
-) -> Vec<ReadOutcome> {
-    let refused = |route: &Result<Route, ErrorCode>| {
-        ReadOutcome::refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))
-    };
-    let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect_paced().await;
-
-    let leader_wait = LeaderWait::resume(state, arrived);
-    let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
-    for (shard, indices) in &order.runs {
-        let requests: Vec<ReadRequest> = indices.iter().map(|index| *requests[*index].as_ref()).collect_paced().await;
-        if state.shard.now() >= large_read_deadline {
-            limit.first_batch = FirstBatch::WithinLimit;
-        }
-
-        let of_shard = read_from(state, leader_wait, viewer, *shard, requests, limit).await;
-        assert_eq!(of_shard.len(), indices.len());
-
-        for (index, outcome) in indices.iter().zip(of_shard) {
-            pace_partitions(indices.len()).await;
-            limit = limit.after(&outcome);
-            outcomes[*index] = outcome;
-        }
-    }
-    outcomes
-}
-
-async fn read_from(
-    state: &Rc<ShardState>,
-    leader_wait: LeaderWait,
-    viewer: Viewer,
-    shard: ShardIndex,
-    requests: Vec<ReadRequest>,
-    limit: ReadLimit,
-) -> Vec<ReadOutcome> {
-    if shard == state.index {
-        return owner_reads::read(state, leader_wait, viewer, &requests, limit).await;
-    }
-
-    state.metrics.hopped();
-    let count = requests.len();
-    let read =
-        async move |owner: Rc<ShardState>| owner_reads::read(&owner, leader_wait, viewer, &requests, limit).await;
-    let response = state.link(shard).requests.call(state.topics.version(), read).await;
-    response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
-}
-
-/// Waits until `missing_bytes` of new records may have arrived, or until the deadline. Also ends if a partition needs a
-/// read for another reason, if the connection or the broker ends, or if other requests need the work memory of this
-/// one.
+/// Waits until `missing_bytes` of new records may have arrived, or until a partition needs a read for another reason,
+/// and returns the owners that have said so. Returns `None` at the deadline, if the connection or the broker ends, or
+/// if other requests need the work memory of this one.
 async fn park<Read: AsRef<ReadRequest>>(
-    connection: &Connection,
-    (routes, viewer): Sources<'_>,
-    requests: &[Read],
+    fetch: &RoutedFetch<'_, Read>,
     marks: &[Awaited],
     missing_bytes: usize,
-    deadline: Instant,
-) {
+) -> Option<Vec<ShardIndex>> {
+    let RoutedFetch { connection, requests, routes, limits: FetchLimits { deadline, viewer, .. }, .. } = *fetch;
     let state = &connection.state;
-    let mut waiting: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
-        Box::pin(connection.ended.wait()),
-        Box::pin(state.stopping.wait()),
-        Box::pin(state.shard.sleep_until(deadline)),
+    let mut waiting: Vec<LocalBoxFuture<'_, Option<ShardIndex>>> = vec![
+        Box::pin(connection.ended.wait().map(|()| None)),
+        Box::pin(state.stopping.wait().map(|()| None)),
+        Box::pin(state.shard.sleep_until(deadline).map(|()| None)),
     ];
     if requests.len() * limits::FETCH_PARTITION_BYTES > limits::WORK_FREE_BYTES {
-        waiting.push(Box::pin(state.memory.work.until_short()));
+        waiting.push(Box::pin(state.memory.work.until_short().map(|()| None)));
     }
 
     // The owners count on their own. If they have the missing bytes together, at least one of them has its equal share.
@@ -304,19 +219,19 @@ async fn park<Read: AsRef<ReadRequest>>(
         // A partition that is named twice is returned twice but counted once, so any append may be enough.
         let bytes = if awaited.len() < indices.len() { 0 } else { share_bytes };
 
+        let park = move |owner: Rc<ShardState>| async move {
+            owner_reads::park(&owner, viewer, &awaited, bytes, deadline).await;
+        };
         if shard == state.index {
-            waiting.push(Box::pin(async move { owner_reads::park(state, viewer, &awaited, bytes, deadline).await }));
+            waiting.push(Box::pin(park(Rc::clone(state)).map(move |()| Some(shard))));
         } else {
-            waiting.push(Box::pin(async move {
-                let version = state.topics.version();
-                // If the other shard has ended, the fetch is woken too. The next read reports that error.
-                let park = async move |owner: Rc<ShardState>| {
-                    owner_reads::park(&owner, viewer, &awaited, bytes, deadline).await;
-                };
-                let _ = state.link(shard).parked.call(version, park).await;
-            }));
+            // If the other shard has ended, the fetch is woken too. The next read reports that error.
+            waiting
+                .push(Box::pin(state.link(shard).parked.call(state.topics.version(), park).map(move |_| Some(shard))));
         }
     }
 
-    select_all(waiting).await;
+    let (first, _, others) = select_all(waiting).await;
+    let also_ready = others.into_iter().filter_map(FutureExt::now_or_never);
+    std::iter::once(first).chain(also_ready).collect()
 }

@@ -129,8 +129,7 @@ impl ReadOrder {
             let had_first_turn = position == 0 || (!has_records && outcome.bytes() > 0);
             has_records |= outcome.bytes() > 0;
 
-            let may_be_owed = outcome.is_cut_short || outcome.bytes() == 0;
-            if !may_be_owed || !has_backlog(request, outcome, isolation) {
+            if !is_owed_more(request, outcome, isolation) {
                 continue;
             }
             is_cut_short |= outcome.is_cut_short;
@@ -144,6 +143,11 @@ impl ReadOrder {
         }
         next.filter(|_| is_cut_short)
     }
+}
+
+/// Returns whether a partition might have returned more if the response had had more room for it.
+pub(super) fn is_owed_more(request: &ReadRequest, outcome: &ReadOutcome, isolation: IsolationLevel) -> bool {
+    (outcome.is_cut_short || outcome.bytes() == 0) && has_backlog(request, outcome, isolation)
 }
 
 /// Returns whether a partition has visible records after those that a read has returned.

@@ -34,6 +34,7 @@ mod restart;
 mod retention;
 mod secure_client;
 mod security;
+mod shard_hops;
 mod sizes;
 mod state_memory;
 mod topics;

@@ -7,8 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_broker_core::Partition;
-use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
-use ouzel_protocol::{BatchHeader, ErrorCode, IsolationLevel, Offset};
+use ouzel_protocol::{ErrorCode, IsolationLevel, Offset};
 use ouzel_runtime::SharedSlice;
 use ouzel_storage::config::INDEX_INTERVAL_BYTES;
 use ouzel_storage::{LogOffsets, StorageError};
@@ -336,13 +335,16 @@ impl Found {
     }
 }
 
-/// Returns the offset after the last batch, if all batches are placeholders. A placeholder is a header alone.
+/// Returns the offset after the last batch, if all batches are placeholders.
 fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
-    let mut bytes = pieces.iter().flatten().copied().peekable();
+    let mut walk = Walk::new(pieces);
     let mut end = None;
-    while bytes.peek().is_some() {
-        let header: [u8; BATCH_HEADER_BYTES] = std::array::from_fn(|_| bytes.next().unwrap_or(0));
-        end = Some(parse_header(&header).ok().filter(BatchHeader::is_placeholder)?.end_offset());
+    while let Some(header) = walk.header() {
+        if !header.is_placeholder() {
+            return None;
+        }
+        end = Some(header.end_offset());
+        walk.advance(header.total_bytes());
     }
     end
 }
