@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 
 use crate::args::{HoldArgs, HoldKind};
 use crate::payload::Payloads;
-use crate::process::Usage;
+use crate::process::{self, Usage};
 use crate::session::Session;
 use crate::topic::Topic;
 
@@ -79,7 +79,7 @@ pub fn run(args: &HoldArgs) -> Result<HoldReport> {
 }
 
 async fn hold(args: &HoldArgs) -> Result<HoldReport> {
-    raise_open_files();
+    process::raise_open_files();
     let session = Session::open(&args.load).await?;
     let pid = session.broker_pid;
     let usage = || pid.and_then(|pid| Usage::of(pid).ok()).unwrap_or_default();
@@ -284,13 +284,4 @@ impl Probe {
             tokio::time::sleep(PROBE_EVERY).await;
         }
     }
-}
-
-/// Raises the limit of open files to the maximum, because each connection needs one.
-fn raise_open_files() {
-    use rustix::process::{Resource, getrlimit, setrlimit};
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    // If the limit is too low, the report shows connections that could not be opened.
-    let _ = setrlimit(Resource::Nofile, limit);
 }

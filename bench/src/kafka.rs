@@ -5,7 +5,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `args`, `load` | Define the flags, and the load of each workload. |
-//! | `targets`, `software` | Start the temporary broker, connect to each target, and work out what it runs. |
+//! | `targets`, `software` | Start the temporary brokers, connect to each target, and work out what it runs. |
 //! | `rounds`, `search` | Warm up the targets, order the turns, and choose the rates of `max-rate`. |
 //! | `turn` | Creates the topic, runs the generator's threads, and deletes the topic. |
 //! | `closed_loop` | Runs the workloads of the standard suite, at the lowest possible cost per request. |

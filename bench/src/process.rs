@@ -6,6 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit, setrlimit};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -104,6 +105,14 @@ pub(crate) fn pin_to(cores: &[usize]) -> io::Result<()> {
         let list: Vec<String> = cores.iter().map(usize::to_string).collect();
         io::Error::new(error.kind(), format!("cannot run on core {}: {error}", list.join(",")))
     })
+}
+
+/// Raises the limit of open files to the maximum, because each connection needs one.
+pub(crate) fn raise_open_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    // If the limit is too low, the caller finds that it cannot open its connections.
+    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 /// Returns the cores on which the calling thread may run.

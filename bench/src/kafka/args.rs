@@ -1,6 +1,6 @@
 //! The flags of `ouzel bench` without a subcommand. The defaults of each workload are in `load`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum, value_parser};
@@ -65,9 +65,13 @@ pub struct RunArgs {
     /// Measure a temporary broker as well as the targets
     #[arg(long, help_heading = EMBEDDED)]
     pub(crate) embedded: bool,
-    /// Number of shards, each of which gets a core of its own
-    #[arg(long, help_heading = EMBEDDED, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
-    pub(crate) shards: u16,
+    /// Number of shards, each of which gets a core of its own; a list such as 1,4,16 compares several brokers
+    #[arg(long, help_heading = EMBEDDED, value_name = "N,...", value_delimiter = ',', default_value = "1")]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    pub(crate) shards: Vec<u16>,
+    /// Compare 1, 2, 4 and more shards, for as long as half of the cores are left for the generator
+    #[arg(long, help_heading = EMBEDDED, conflicts_with = "shards")]
+    pub(crate) scaling: bool,
     /// Directory in which to create its data [default: the temporary directory, unless that is in memory]
     #[arg(long, help_heading = EMBEDDED, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
@@ -142,6 +146,17 @@ impl RunArgs {
     /// Returns whether the flags name a running cluster.
     pub fn has_targets(&self) -> bool {
         !self.targets.is_empty() || self.bootstrap.is_some() || self.profile.is_some()
+    }
+
+    /// Returns the number of shards of each temporary broker in ascending order, on a host with this many cores.
+    pub(crate) fn shard_counts(&self, cores: usize) -> Vec<u16> {
+        if !self.scaling {
+            return BTreeSet::from_iter(self.shards.iter().copied()).into_iter().collect();
+        }
+
+        // A small host has to share its cores, because one figure would be no comparison.
+        let count_max = (cores / 2).max(2);
+        (0..u16::BITS).map(|exponent| 1 << exponent).take_while(|count| usize::from(*count) <= count_max).collect()
     }
 
     /// Returns the topic settings of a target. Its own settings override those for all targets.
@@ -257,6 +272,14 @@ mod tests {
         let args = RunArgs::of("--config h:1:a=own:1 --config a=shared --config other:b=2");
         assert_eq!(Vec::from_iter(args.configs_of("h:1")), [("a".to_owned(), "own:1".to_owned())]);
         assert_eq!(Vec::from_iter(args.configs_of("other").into_values()), ["shared", "2"]);
+    }
+
+    #[test]
+    fn scaling_doubles_the_shards_up_to_half_of_the_cores() {
+        let scaling = RunArgs::of("--scaling");
+        assert_eq!([1, 2, 7].map(|cores| scaling.shard_counts(cores)), [[1, 2]; 3]);
+        assert_eq!(scaling.shard_counts(48), [1, 2, 4, 8, 16]);
+        assert_eq!(RunArgs::of("--shards 4,1,4").shard_counts(2), [1, 4]);
     }
 
     #[test]

@@ -83,13 +83,21 @@ impl Metric {
 
     /// Formats a figure with its unit.
     pub(crate) fn text(self, figure: f64) -> String {
+        if self == Metric::P50Us {
+            return format!("{} at p50", human_us(figure));
+        }
+
         let number = if figure < 100.0 { format!("{figure:.1}") } else { grouped(figure.round() as u64) };
+        format!("{number} {}", self.unit())
+    }
+
+    pub(crate) fn unit(self) -> &'static str {
         match self {
-            Metric::RequestsPerS => format!("{number} requests/s"),
-            Metric::RecordsPerS => format!("{number} records/s"),
-            Metric::MbPerS | Metric::CatchUpMbPerS => format!("{number} MB/s"),
-            Metric::JobsPerS => format!("{number} jobs/s"),
-            Metric::P50Us => format!("{} at p50", human_us(figure)),
+            Metric::RequestsPerS => "requests/s",
+            Metric::RecordsPerS => "records/s",
+            Metric::MbPerS | Metric::CatchUpMbPerS => "MB/s",
+            Metric::JobsPerS => "jobs/s",
+            Metric::P50Us => "us at p50",
         }
     }
 }
@@ -106,16 +114,24 @@ impl Load {
     /// Returns the load of a workload with these flags, on a host with this many cores.
     pub(crate) fn new(workload: Workload, args: &RunArgs, cores: usize) -> Result<Load, RunError> {
         let default = Load::of_workload(workload);
+        // Brokers with different numbers of shards get the same load, which has to keep the largest of them busy.
+        let scale = match args.shard_counts(cores)[..] {
+            [_, .., largest] if workload != Workload::Latency => u32::from(largest),
+            _ => 1,
+        };
+
         let closed_loop = default.closed_loop.map(|default| ClosedLoop {
-            connections: args.connections.unwrap_or(default.connections),
+            connections: args.connections.unwrap_or(default.connections * scale),
             in_flight: if workload == Workload::Reads { 1 } else { args.in_flight.unwrap_or(default.in_flight) },
             stored_bytes: (workload == Workload::Reads).then_some(args.stored_bytes),
             is_per_record: args.native,
         });
         let connections = closed_loop.map(|closed_loop| closed_loop.connections);
-        let partitions = args.partitions.unwrap_or(default.partitions).min(connections.unwrap_or(u32::MAX));
+        let partitions = args.partitions.unwrap_or(default.partitions.max(scale));
+        let partitions = partitions.min(connections.unwrap_or(u32::MAX));
+        let thread_count = (cores / 2).clamp(1, THREADS_MAX.max(scale as usize)) as u32;
         let producers = match connections {
-            Some(connections) => args.producers.unwrap_or((cores / 2).clamp(1, THREADS_MAX) as u32).min(connections),
+            Some(connections) => args.producers.unwrap_or(thread_count).min(connections),
             None => args.producers.unwrap_or(default.producers).min(partitions),
         };
         let record_bytes = args.record_bytes.unwrap_or(default.record_bytes);
@@ -162,6 +178,12 @@ impl Load {
             Workload::MaxRate => Metric::RecordsPerS,
             Workload::Queue => Metric::JobsPerS,
         }
+    }
+
+    /// Returns what a record is to the broker: "request" if each one is sent on its own, and otherwise "record".
+    pub(crate) fn record_name(&self) -> &'static str {
+        let is_sent_alone = self.closed_loop.is_some() && self.workload != Workload::Reads && self.shape().records == 1;
+        if is_sent_alone { "request" } else { "record" }
     }
 
     /// Returns the name of the latency that ends when a consumer receives a record.
@@ -327,6 +349,16 @@ mod tests {
         assert_eq!((small.shape().records, small.partitions, small.producers), (1, 3, 3));
         assert_eq!(Load::of("throughput --rate 7").rate, None);
         assert_eq!(Load::of("backlog --seconds 8").pause_s, Some(4.0));
+    }
+
+    #[test]
+    fn a_comparison_of_shards_has_enough_load_for_the_largest_broker() {
+        let load = |workload| Load::new(workload, &RunArgs::of("--scaling"), 64).expect("a valid load");
+        let connections = |load: Load| load.closed_loop.expect("a closed loop").connections;
+
+        let small = load(Workload::SmallRequests);
+        assert_eq!((small.partitions, small.producers, connections(small)), (32, 32, 1_024));
+        assert_eq!(connections(load(Workload::Latency)), 1);
     }
 
     #[test]

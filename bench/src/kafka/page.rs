@@ -5,7 +5,7 @@ use chrono::DateTime;
 use super::args::Workload;
 use super::plot::{COLORS, Line, Plot, Scale, escaped};
 use super::results::{Comparison, Table, WorkloadResult};
-use super::summary::Summary;
+use super::summary::{Spread, Summary};
 use super::turn_result::{Sample, TurnResult};
 use crate::latencies::Latencies;
 
@@ -37,7 +37,7 @@ pub fn page(comparison: &Comparison) -> String {
     let cancelled = comparison.cancelled.then(|| "The run was interrupted, so the results are incomplete.".to_owned());
     html += &notes(comparison.failure.iter().map(|failure| format!("The run ended early: {failure}")).chain(cancelled));
     html += &table(&comparison.summary_table(), names.len());
-    html += &notes(comparison.invalid_reasons().into_iter());
+    html += &notes(comparison.invalid_reasons().into_iter().chain(comparison.shared_cores_warning()));
     html += &format!("<p>{}, starting at {started} UTC. {METHOD}</p>\n", escaped(&comparison.host_line()));
     html += &table(&comparison.targets_table(), names.len());
     for result in &comparison.workloads {
@@ -47,10 +47,8 @@ pub fn page(comparison: &Comparison) -> String {
         html.extend(result.load.workers.map(|_| QUEUE_METHOD));
         html += &notes(result.notes().into_iter());
         html += &table(&result.table(false), names.len());
-        html += &format!(
-            "<div class=\"plots\">\n{}</div>\n",
-            plots(result).iter().map(|plot| plot.html(&legend)).collect::<String>()
-        );
+        let plots = scaling_plots(result).into_iter().chain(plots(result));
+        html += &format!("<div class=\"plots\">\n{}</div>\n", plots.map(|plot| plot.html(&legend)).collect::<String>());
     }
     html + "</html>\n"
 }
@@ -75,6 +73,29 @@ fn table(table: &Table, targets: usize) -> String {
     let cells = |row: &Vec<String>| row.iter().map(|cell| format!("<td>{}</td>", escaped(cell))).collect::<String>();
     let rows: String = table.rows.iter().map(|row| format!("<tr>{}</tr>\n", cells(row))).collect();
     format!("<div class=\"table\"><table><tr><th></th>{header}</tr>\n{rows}</table></div>\n")
+}
+
+/// Returns plots of the main figure and of the CPU time by the number of shards, if the run compares those.
+fn scaling_plots(result: &WorkloadResult) -> Vec<Plot> {
+    let Some(shard_counts) = &result.shard_counts else { return Vec::new() };
+    let plot = |title: String, of: fn(&Summary) -> Option<Spread>| {
+        let spreads = || shard_counts.iter().map(|count| f64::from(*count)).zip(result.summaries.iter().map(of));
+
+        // One line joins the medians, and each target adds a vertical one for the range of its rounds.
+        let medians = spreads().map(|(shards, spread)| (shards, spread.map(|spread| spread.median))).collect();
+        let mut lines = vec![Line { target: 0, name: "median".to_owned(), points: medians }];
+        for (target, (shards, spread)) in spreads().enumerate() {
+            let points = spread.into_iter().flat_map(|spread| [(shards, Some(spread.min)), (shards, Some(spread.max))]);
+            lines.push(Line { target, name: result.summaries[target].target.clone(), points: points.collect() });
+        }
+        Plot { title, x_label: "shards", x: Scale::Counts, y: Scale::Linear, lines, limit: None }
+    };
+
+    let cpu_title = format!("Broker CPU per {}, in us", result.load.record_name());
+    vec![
+        plot(format!("Result, in {}", result.load.metric().unit()), |summary| summary.figure),
+        plot(cpu_title, |summary| summary.broker_cpu_us_per_record),
+    ]
 }
 
 fn plots(result: &WorkloadResult) -> Vec<Plot> {

@@ -1,5 +1,7 @@
 //! Line plots as SVG elements for the HTML report. The page's style sheet has their colors. Pure.
 
+use std::collections::BTreeSet;
+
 use ouzel_toolkit::numbers::grouped;
 
 const WIDTH: f64 = 520.0;
@@ -31,6 +33,8 @@ pub(crate) struct Plot {
 pub(crate) enum Scale {
     /// Linear, from 0.
     Linear,
+    /// Linear, from 0, with a tick at each of a few whole numbers that have points.
+    Counts,
     /// Logarithmic, for microseconds.
     Latency,
     /// Percentiles by their nines: 1 is p90, and 2 is p99.
@@ -93,10 +97,14 @@ impl Plot {
 }
 
 impl Axis {
-    fn new(scale: Scale, values: impl Iterator<Item = f64>) -> Axis {
-        let (min, max) = values.fold((f64::MAX, 0.0_f64), |(min, max), value| (min.min(value), max.max(value)));
+    fn new(scale: Scale, values: impl Iterator<Item = f64> + Clone) -> Axis {
+        let (min, max) = values.clone().fold((f64::MAX, 0.0_f64), |(min, max), value| (min.min(value), max.max(value)));
         let ticks = match scale {
             Scale::Linear => linear_ticks(if max > 0.0 { max } else { 1.0 }),
+            Scale::Counts => {
+                let counts: BTreeSet<u32> = values.map(|value| value as u32).chain([0]).collect();
+                counts.into_iter().map(|count| (f64::from(count), count.to_string())).collect()
+            }
             Scale::Latency => latency_ticks(min.max(1.0), max.max(1.0)),
             Scale::Nines => {
                 let labels = ["p0", "p90", "p99", "p99.9", "p99.99", "p99.999"].map(str::to_owned);
@@ -153,6 +161,7 @@ mod tests {
         for (scale, values, labels) in [
             (Scale::Linear, [0.0, 0.0], "0.0|0.2|0.4|0.6|0.8|1.0"),
             (Scale::Linear, [3.0, 41_000.0], "0|10,000|20,000|30,000|40,000|50,000"),
+            (Scale::Counts, [4.0, 1.0], "0|1|4"),
             (Scale::Latency, [1_000.0, 1_000.0], "1 ms|2 ms"),
             (Scale::Latency, [300.0, 4_000.0], "200 us|500 us|1 ms|2 ms|5 ms"),
             (Scale::Latency, [300.0, 400_000.0], "100 us|1 ms|10 ms|100 ms|1 s"),

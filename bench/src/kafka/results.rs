@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ouzel_protocol::units::counted;
 use ouzel_toolkit::host::now_ms;
 use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
@@ -50,8 +51,11 @@ pub struct WorkloadResult {
     pub(crate) workload: Workload,
     pub(crate) load: Load,
     metric: Metric,
-    /// How the first target compares with each of the others.
+    /// How the first target compares with each of the others, or they with it if they have more shards.
     ratios: Vec<Ratio>,
+    /// The number of shards of each target, if the run compares those.
+    #[serde(skip)]
+    pub(crate) shard_counts: Option<Vec<u16>>,
     /// The limit of a search.
     pub(crate) p99_ms_max: Option<u64>,
     /// One for each target, in the order of the command line.
@@ -111,8 +115,10 @@ impl Comparison {
     /// Returns one row for each workload, with the main figure of each target and then the ratios.
     pub fn summary_table(&self) -> Table {
         let mut table = Table::new("summary", self.targets.iter().map(|target| &target.name));
-        let first = &self.targets[0].name;
-        table.header.extend(self.targets[1..].iter().map(|other| format!("{first} vs {}", other.name)));
+        let name = |index: usize| &self.targets[index].name;
+        table
+            .header
+            .extend(compared_pairs(&self.targets).map(|(own, other)| format!("{} vs {}", name(own), name(other))));
         for result in &self.workloads {
             let mut row = vec![result.workload.name()];
             for summary in &result.summaries {
@@ -142,6 +148,18 @@ impl Comparison {
             format!("{} {} invalid: {message}", names.join(", "), if names.len() == 1 { "is" } else { "are" })
         };
         by_cause.into_values().map(sentence).collect()
+    }
+
+    /// Returns a warning if the run compares numbers of shards on a host that is too small to show what they gain.
+    pub fn shared_cores_warning(&self) -> Option<String> {
+        let largest = *compared_shard_counts(&self.targets)?.last()?;
+        (usize::from(largest) >= self.hardware.cores).then(|| {
+            format!(
+                "this host has no core to spare for the generator beside {}, so it understates their throughput; \
+                 compare the CPU time instead",
+                counted(largest, "shard")
+            )
+        })
     }
 
     /// Describes the generator and its host in one line.
@@ -179,8 +197,10 @@ impl WorkloadResult {
         };
         let summaries: Vec<Summary> = targets.iter().map(summary).collect();
         let metric = load.metric();
-        let ratios = summaries[1..].iter().map(|other| Ratio::new(metric, &summaries[0], other)).collect();
-        WorkloadResult { workload: load.workload, load, metric, ratios, p99_ms_max, summaries, turns }
+        let ratio = |(own, other): (usize, usize)| Ratio::new(metric, &summaries[own], &summaries[other]);
+        let ratios = compared_pairs(targets).map(ratio).collect();
+        let shard_counts = compared_shard_counts(targets);
+        WorkloadResult { workload: load.workload, load, metric, ratios, shard_counts, p99_ms_max, summaries, turns }
     }
 
     /// Returns the figures of all targets. `is_verbose` adds how busy the generator and its host were.
@@ -205,8 +225,15 @@ impl WorkloadResult {
             row(&format!("{kind} max"), &|summary| Some(human_us(of(summary)?.max_us)));
         }
         row("p99 per round", &|summary| Some(summary.round_p99_us.filter(|_| summary.rounds > 1)?.text(human_us)));
-        if self.load.closed_loop.is_some() {
-            row("broker CPU per record", &|summary| Some(summary.broker_cpu_us_per_record?.text(cpu_time)));
+        let cpu_per_record = |summary: &Summary| summary.broker_cpu_us_per_record;
+        if self.load.closed_loop.is_some() || self.shard_counts.is_some() {
+            let name = format!("broker CPU per {}", self.load.record_name());
+            row(&name, &|summary| Some(cpu_per_record(summary)?.text(cpu_time)));
+        }
+        if self.shard_counts.is_some() {
+            let first = &self.summaries[0];
+            let ratio = |summary: &Summary| Some(cpu_per_record(summary)?.median / cpu_per_record(first)?.median);
+            row(&format!("  relative to {}", first.target), &|summary| Some(format!("{:.2}", ratio(summary)?)));
         }
         if self.load.closed_loop.is_some_and(|closed_loop| closed_loop.is_per_record || is_verbose) {
             row("client CPU per record", &|summary| Some(summary.generator_cpu_us_per_record?.text(cpu_time)));
@@ -226,6 +253,19 @@ impl WorkloadResult {
         let of = |summary: &Summary| summary.notes.iter().map(|note| format!("{}: {note}", summary.target)).collect();
         self.summaries.iter().flat_map::<Vec<_>, _>(of).collect()
     }
+}
+
+/// Returns the number of shards of each target, if they are all temporary brokers that differ in that.
+fn compared_shard_counts(targets: &[TargetFacts]) -> Option<Vec<u16>> {
+    let counts: Vec<u16> = targets.iter().map(|target| target.shards).collect::<Option<_>>()?;
+    (counts.first() != counts.last()).then_some(counts)
+}
+
+/// Returns the positions of the two targets in each ratio. The first target is usually the subject, but when we compare
+/// numbers of shards, it is the baseline.
+fn compared_pairs(targets: &[TargetFacts]) -> impl Iterator<Item = (usize, usize)> {
+    let is_first_baseline = compared_shard_counts(targets).is_some();
+    (1..targets.len()).map(move |other| if is_first_baseline { (other, 0) } else { (0, other) })
 }
 
 type PercentilesOf = fn(&Summary) -> Option<Percentiles>;

@@ -14,12 +14,12 @@ use super::load::Load;
 use super::results::{Comparison, WorkloadResult};
 use super::search::Search;
 use super::software;
-use super::targets::{self, ReadyTarget, TargetFacts, of_target};
+use super::targets::{self, ReadyTarget, TargetFacts, TemporaryBroker, of_target};
 use super::turn::{self, Measured, Outcome};
 use super::turn_result::TurnResult;
 use super::validity::is_warm;
-use crate::embedded::Embedded;
 use crate::host::Hardware;
+use crate::process;
 use crate::progress::Progress;
 
 /// Measured seconds of a warm-up turn.
@@ -29,30 +29,32 @@ const UNKNOWN_BROKER_TURNS_MIN: usize = 6;
 /// Seconds of load before them, in which the broker sets up the new topic.
 const WARM_UP_LEAD_S: f64 = 0.2;
 
-/// Runs the workloads against the temporary broker, if the flags ask for one, and the `named` targets. Passes one line
+/// Runs the workloads against the temporary brokers that the flags ask for and the `named` targets. Passes one line
 /// for each turn to `note`. A failure after the first turn ends the run and is part of the result, so that the finished
 /// turns are not lost.
 pub fn run(args: &RunArgs, named: &[Target], progress: &Progress, note: &mut dyn FnMut(&str)) -> Result<Comparison> {
     let mut hardware = Hardware::read();
     let loads = args.workloads.iter().map(|workload| Load::new(*workload, args, hardware.cores));
     let loads = loads.collect::<Result<Vec<_>, _>>()?;
-    check_flags(args, &loads)?;
+    let shard_counts = if args.has_embedded() { args.shard_counts(hardware.cores) } else { Vec::new() };
+    check_flags(args, &loads, shard_counts.len() > 1)?;
 
-    let mut embedded = args.has_embedded().then(|| targets::start_embedded(args)).transpose()?;
-    if let Some(embedded) = &embedded {
+    process::raise_open_files();
+    let mut temporary = targets::start_temporary(args, &shard_counts)?;
+    for TemporaryBroker { embedded, .. } in &temporary {
         note(&format!("started a temporary broker in {}", embedded.data_dir().display()));
         hardware = hardware.with_data_dir(&embedded.data_dir());
-        if hardware.is_data_in_memory() {
-            note("warning: that directory is in memory, so these results leave out the cost of the disk");
-        }
     }
-    let ready_targets = targets::connect(&turn::runtime()?, args, embedded.as_ref(), named)?;
+    if hardware.is_data_in_memory() {
+        note("warning: that directory is in memory, so these results leave out the cost of the disk");
+    }
+    let ready_targets = targets::connect(&turn::runtime()?, args, &temporary, named)?;
     let comparison = Comparison::new(hardware, ready_targets.iter().map(|ready| ready.facts.clone()).collect());
 
     let mut runner = Runner { args, ready_targets: &ready_targets, progress, note, comparison };
     for load in loads {
         if let Err(error) = runner.workload(load) {
-            let failure = embedded.as_mut().and_then(crash_message).unwrap_or_else(|| error.to_string());
+            let failure = temporary.iter_mut().find_map(crash_message).unwrap_or_else(|| error.to_string());
             ensure!(!runner.comparison.workloads.is_empty(), failure);
             runner.comparison.failure = Some(failure);
         }
@@ -65,14 +67,14 @@ pub fn run(args: &RunArgs, named: &[Target], progress: &Progress, note: &mut dyn
     Ok(runner.comparison)
 }
 
-/// Describes the end of the temporary broker, if it has ended by itself.
-fn crash_message(embedded: &mut Embedded) -> Option<String> {
+/// Describes the end of a temporary broker, if it has ended by itself.
+fn crash_message(TemporaryBroker { embedded, .. }: &mut TemporaryBroker) -> Option<String> {
     let status = embedded.ended()?;
     Some(format!("the temporary broker exited with {status}; its log ends with: {}", embedded.log_tail()))
 }
 
 /// Rejects flags that would have no effect, because the report would not show what the user thinks it does.
-fn check_flags(args: &RunArgs, loads: &[Load]) -> Result<()> {
+fn check_flags(args: &RunArgs, loads: &[Load], compares_shards: bool) -> Result<()> {
     ensure!(
         args.rate.is_none() || loads.iter().any(|load| load.rate.is_some()),
         "--rate needs a workload with a fixed rate, such as `ouzel bench fixed-rate`"
@@ -91,7 +93,11 @@ fn check_flags(args: &RunArgs, loads: &[Load]) -> Result<()> {
         "--linger, --consumers and --subscriptions do not apply to the standard suite; try `ouzel bench fixed-rate`"
     );
     ensure!(
-        args.has_embedded() || (args.shards == 1 && args.dir.is_none() && args.set.is_empty()),
+        !(args.scaling || compares_shards) || !(args.has_targets() || args.native),
+        "--scaling and a list of --shards only compare temporary brokers; run other comparisons separately"
+    );
+    ensure!(
+        args.has_embedded() || (args.shards == [1] && args.dir.is_none() && args.set.is_empty()),
         "--shards, --dir and --set configure the temporary broker; add --embedded to measure one too"
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! The targets of a run. This module starts the temporary broker, and connects to every target before the first turn,
+//! The targets of a run. This module starts the temporary brokers, and connects to every target before the first turn,
 //! so that a wrong address or login ends the run early. Runs on the main thread, and blocks it.
 
 use std::collections::BTreeMap;
@@ -40,6 +40,8 @@ pub(crate) struct TargetFacts {
     pub(crate) bootstrap: String,
     cluster_id: Option<String>,
     pub(crate) nodes: usize,
+    /// Only known for a temporary broker.
+    pub(crate) shards: Option<u16>,
     pub(crate) replication_factor: i16,
     /// The topic settings from `--config` that apply to this target.
     pub(crate) configs: BTreeMap<String, String>,
@@ -69,57 +71,83 @@ impl TargetFacts {
     }
 }
 
-/// Starts the temporary broker. If there are cores to spare, it gets one for each shard and the generator gets the
-/// rest, so that neither delays the other.
-pub(crate) fn start_embedded(args: &RunArgs) -> Result<Embedded> {
-    let cores = process::cores()?;
-    let shards = usize::from(args.shards);
-    let (broker_cores, generator_cores) = cores.split_at(if shards < cores.len() { shards } else { 0 });
-    let embedded = Embedded::start(EmbeddedOptions {
-        shards: Some(args.shards),
-        parent: args.dir.clone(),
-        cores: broker_cores.to_vec(),
-        token_file: args.token_file.clone(),
-        arguments: set_flags(&args.set),
-        ..EmbeddedOptions::new(own_binary()?)
-    })?;
-    process::pin_to(generator_cores)?;
-    Ok(embedded)
+/// A broker that we have started.
+pub(crate) struct TemporaryBroker {
+    pub(crate) embedded: Embedded,
+    shards: u16,
 }
 
-/// Connects to all targets. The first is the subject of the ratios: the native protocol with `--native`, otherwise the
-/// temporary broker if there is one.
+/// Starts a temporary broker for each number of shards. If there are cores to spare, a broker gets one for each shard
+/// and the generator gets the rest, so that neither delays the other. Brokers take turns, so they use the same cores.
+pub(crate) fn start_temporary(args: &RunArgs, shard_counts: &[u16]) -> Result<Vec<TemporaryBroker>> {
+    let cores = process::cores()?;
+    let split_cores = |shards: u16| {
+        let count = usize::from(shards);
+        cores.split_at(if count < cores.len() { count } else { 0 })
+    };
+
+    let mut brokers = Vec::new();
+    for &shards in shard_counts {
+        let (broker_cores, _) = split_cores(shards);
+        let embedded = Embedded::start(EmbeddedOptions {
+            shards: Some(shards),
+            parent: args.dir.clone(),
+            cores: broker_cores.to_vec(),
+            token_file: args.token_file.clone(),
+            arguments: set_flags(&args.set),
+            ..EmbeddedOptions::new(own_binary()?)
+        })?;
+        brokers.push(TemporaryBroker { embedded, shards });
+    }
+
+    if let Some(&largest) = shard_counts.last() {
+        let (_, generator_cores) = split_cores(largest);
+        process::pin_to(generator_cores)?;
+    }
+    Ok(brokers)
+}
+
+/// Connects to all targets. The first is the one that the others are compared with: the native protocol with
+/// `--native`, otherwise the first temporary broker if there is one.
 pub(crate) fn connect(
     runtime: &Runtime,
     args: &RunArgs,
-    embedded: Option<&Embedded>,
+    temporary: &[TemporaryBroker],
     named: &[Target],
 ) -> Result<Vec<ReadyTarget>> {
-    let mut targets = named.to_vec();
-    if let Some(embedded) = embedded {
-        let is_name_taken = named.iter().any(|target| target.name == "ouzel");
-        let name = match (args.native, is_name_taken) {
-            (true, _) => "kafka-protocol",
-            (false, true) => "embedded",
-            (false, false) => "ouzel",
+    let mut targets = Vec::new();
+    for TemporaryBroker { embedded, shards } in temporary {
+        let name = if temporary.len() > 1 {
+            counted(shards, "shard").replace(' ', "-")
+        } else if args.native {
+            "kafka-protocol".to_owned()
+        } else if named.iter().any(|target| target.name == "ouzel") {
+            "embedded".to_owned()
+        } else {
+            "ouzel".to_owned()
         };
         let bootstrap = embedded.kafka().context("the temporary broker has no Kafka listener")?.to_owned();
-        targets.insert(0, Target { name: name.to_owned(), bootstrap, security: args.security.clone() });
+        targets.push(Target { name, bootstrap, security: args.security.clone() });
     }
+    targets.extend_from_slice(named);
     check_names(args, &targets)?;
 
     let mut ready_targets = Vec::new();
-    for target in targets.iter().take(usize::from(args.native)).chain(&targets) {
+    for index in args.native.then_some(0).into_iter().chain(0..targets.len()) {
+        let target = &targets[index];
         let ready = block_on(runtime, ReadyTarget::connect(args, target));
         let mut ready = ready.map_err(|error| of_target(target, error))?;
-        let own_broker = embedded.filter(|_| target.name == targets[0].name);
-        if let Some(embedded) = own_broker {
-            let shards = counted(args.shards, "shard");
-            ready.facts.software = Some(format!("ouzel {} (temporary, {shards})", env!("CARGO_PKG_VERSION")));
+
+        let own_broker = temporary.get(index);
+        if let Some(TemporaryBroker { embedded, shards }) = own_broker {
+            let version = env!("CARGO_PKG_VERSION");
+            ready.facts.software = Some(format!("ouzel {version} (temporary, {})", counted(shards, "shard")));
+            ready.facts.shards = Some(*shards);
             ready.broker_pids = vec![embedded.pid()];
         }
         if args.native && ready_targets.is_empty() {
-            ready.native_bootstrap = Some(own_broker.map_or(target.bootstrap.as_str(), Embedded::bootstrap).to_owned());
+            let bootstrap = own_broker.map_or(target.bootstrap.as_str(), |broker| broker.embedded.bootstrap());
+            ready.native_bootstrap = Some(bootstrap.to_owned());
             ready.target.name = "native".to_owned();
             ready.facts = TargetFacts { name: "native".to_owned(), native: true, ..ready.facts };
         }
@@ -143,6 +171,7 @@ impl ReadyTarget {
             bootstrap: target.bootstrap.clone(),
             cluster_id: layout.cluster_id,
             nodes: layout.nodes.len(),
+            shards: None,
             replication_factor: args.replication_factor.unwrap_or(nodes.clamp(1, REPLICATION_FACTOR_DEFAULT)),
             configs: args.configs_of(&target.name),
             native: false,

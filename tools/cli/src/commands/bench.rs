@@ -30,6 +30,7 @@ with each of the others. Press Ctrl-C to stop and see the results so far.
 
 Examples:
   ouzel bench                                             measure ouzel on this machine
+  ouzel bench small-requests --scaling --report out.html  compare 1, 2, 4 and more shards
   ouzel bench --embedded --target kafka=localhost:9092    compare it with a local Kafka
   ouzel bench --target ouzel=a.lan:9092 --target kafka=b.lan:9092 --report out.html
   ouzel bench latency --target fsync=b.lan:9092 --config flush.messages=1

@@ -172,6 +172,21 @@ fn the_standard_suite_compares_a_temporary_broker_with_targets_that_have_their_o
 }
 
 #[test]
+fn numbers_of_shards_are_compared_in_a_table_and_in_plots() {
+    let pages = directory();
+    let page = pages.path().join("scaling.html");
+
+    let stdout = with_temporary_broker(&format!("small-requests --shards 2,1 --report {}", page.display()));
+
+    assert!(stdout.lines().next().is_some_and(|line| line.trim_end().ends_with("2-shards vs 1-shard")), "{stdout}");
+    let html = std::fs::read_to_string(&page).expect("a report");
+    for text in ["(temporary, 2 shards)", "64 connections", "broker CPU per request", "relative to 1-shard"] {
+        assert!(html.contains(text), "{text} in {html}");
+    }
+    assert_eq!(html.matches(">shards</text>").count(), 2);
+}
+
+#[test]
 fn throttled_reads_are_invalid() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
