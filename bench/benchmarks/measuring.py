@@ -183,14 +183,18 @@ class Machine:
     def free_bytes(self):
         return shutil.disk_usage(self.directory).free
 
-    def device_bytes(self):
-        """Returns the bytes read from and written to the directory's disk, or None if it has none, as on btrfs."""
+    def device_counters(self):
+        """Returns the counters of the directory's disk, or None if it has none, as on btrfs."""
         device = os.stat(self.directory).st_dev
         path = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
         if not os.path.exists(path):
             return None
-        counters = volumes.counters(f"{path}/.." if os.path.exists(f"{path}/partition") else path)
-        return counters.read_bytes, counters.written_bytes
+        return volumes.counters(f"{path}/.." if os.path.exists(f"{path}/partition") else path)
+
+    def device_bytes(self):
+        """Returns the bytes read from and written to that disk, or None."""
+        counters = self.device_counters()
+        return (counters.read_bytes, counters.written_bytes) if counters else None
 
     def settle(self, *servers):
         """Writes the page cache back, and waits until the servers are idle and the disk gets no more free space."""

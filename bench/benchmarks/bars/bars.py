@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Callable
 
 from benchmarks import servers
-from benchmarks.bars import backfill, cluster, consumers, slices, tls, volume
+from benchmarks.bars import backfill, cluster, consumers, shards, slices, tls, volume
 from benchmarks.bars import samples as take
 from benchmarks.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, number, spread
 
@@ -33,7 +33,11 @@ class Bar:
     judge: Callable
 
 
-SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES | consumers.SAMPLES | tls.SAMPLES | volume.SAMPLES
+SAMPLES = {
+    name: sample
+    for module in (take, backfill, cluster, consumers, shards, tls, volume)
+    for name, sample in module.SAMPLES.items()
+}
 
 
 def median(rounds, pick):
@@ -128,6 +132,33 @@ def judge_native_reads(rounds):
     ratio = median(rounds, lambda s: s["native-reads"][0] / s["native-reads"][1])
     native, kafka = (1000 * median(rounds, lambda s, at=at: s["native-reads"][at]) for at in (0, 1))
     return verdict(ratio <= 0.8, f"{ratio:.2f} ({native:.0f} of {kafka:.0f} ns per record)")
+
+
+def judge_two_shards(rounds):
+    def figure(sample, side, key):
+        return sample["two-shards"][side][key]["median"]
+
+    def ratio(key):
+        return median(rounds, lambda s: figure(s, "two", key) / figure(s, "one", key))
+
+    cpu = "broker_cpu_us_per_record"
+    two, one = (median(rounds, lambda s, side=side: figure(s, side, cpu)) for side in ("two", "one"))
+    text = f"{ratio(cpu):.2f} ({two:.1f} against {one:.1f} us per request), {ratio('figure'):.2f} x the throughput"
+    return verdict(ratio(cpu) <= 1.5, text)
+
+
+def judge_moderate_load(rounds):
+    taken = [samples["moderate-load"] for samples in rounds]
+
+    def describe(side):
+        cores, writes, p50, p99 = (
+            median(taken, lambda s, key=key: s[side][key]) for key in ("cpu_s", "writes", "p50_ms", "p99_ms")
+        )
+        return f"{side}: {cores:.2f} cores, {writes:,.0f} writes/s, p50 {p50:.1f} ms, p99 {p99:.1f} ms"
+
+    commits = median(taken, lambda s: s["two"]["commits"] / s["two"]["requests"])
+    cpu = median(taken, lambda s: s["two"]["cpu_s"] / s["one"]["cpu_s"])
+    return verdict(commits <= 0.4, f"{commits:.2f}, {cpu:.2f} x one shard's CPU; {describe('two')}; {describe('one')}")
 
 
 def judge_written_once(rounds):
@@ -335,6 +366,8 @@ BARS = [
     suite_bar("small-fetches", 0.8),
     suite_bar("cached-reads", 0.5),
     Bar("native-reads", "client CPU <= 0.8 x Kafka protocol", ("native-reads",), judge_native_reads),
+    Bar("two-shards", "CPU per request <= 1.5 x one shard", ("two-shards",), judge_two_shards),
+    Bar("moderate-load", "<= 0.4 commits per request", ("moderate-load",), judge_moderate_load),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
     Bar("fairness", "each partition >= 0.5 x equal share", ("fairness",), judge_fairness),
     neighbours_bar("slow-neighbours"),

@@ -35,18 +35,23 @@ static struct client open_client(rd_kafka_type_t type, rd_kafka_conf_t *conf) {
     return (struct client){topic, type == RD_KAFKA_PRODUCER ? rd_kafka_queue_get_main(kafka) : rd_kafka_queue_new(kafka)};
 }
 
+// Whether the producer acts like an application that has keys and leaves the batching to librdkafka's defaults.
+static int is_keyed(void) { return load.rate && load.partitions > 1; }
+
 void open_producer(void) {
     rd_kafka_conf_t *conf = rd_kafka_conf_new();
     char records[16];
     snprintf(records, sizeof records, "%d", load.batch_records);
     set(conf, "acks", "all");
     set(conf, "retries", "0");
-    // The limit of Kafka's Java client.
-    set(conf, "max.in.flight", "5");
     // Larger values are copied only into the socket.
     set(conf, "message.copy.max.bytes", "4096");
-    if (load.rate) set(conf, "linger.ms", "0");
-    else set(conf, "batch.num.messages", records);
+    if (!is_keyed()) {
+        // The limit of Kafka's Java client.
+        set(conf, "max.in.flight", "5");
+        if (load.rate) set(conf, "linger.ms", "0");
+        else set(conf, "batch.num.messages", records);
+    }
     rd_kafka_conf_set_events(conf, RD_KAFKA_EVENT_DR);
     producer = open_client(RD_KAFKA_PRODUCER, conf);
 }
@@ -55,8 +60,10 @@ void send_batch(long number) {
     int count = load.batch_records;
     rd_kafka_message_t records[count];
     for (int at = 0; at < count; at++)
-        records[at] = (rd_kafka_message_t){.payload = load.values + at * load.record_bytes, .len = load.record_bytes};
-    if (rd_kafka_produce_batch(producer.topic, number % load.partitions, 0, records, count) != count)
+        records[at] = (rd_kafka_message_t){
+            .payload = load.values + at * load.record_bytes, .len = load.record_bytes, ._private = (void *)number};
+    int partition = (is_keyed() ? random() : number) % load.partitions;
+    if (rd_kafka_produce_batch(producer.topic, partition, 0, records, count) != count)
         errx(1, "cannot send: %s", rd_kafka_err2str(records[count - 1].err));
 }
 
@@ -65,6 +72,8 @@ long receive_acks(void) {
     if (!event) errx(1, "no acknowledgement within %d ms", WITHIN_MS);
     if (rd_kafka_event_error(event)) errx(1, "not acknowledged: %s", rd_kafka_event_error_string(event));
     long count = rd_kafka_event_message_count(event);
+    for (const rd_kafka_message_t *record; load.rate && (record = rd_kafka_event_message_next(event));)
+        note_ack((long)record->_private);
     rd_kafka_event_destroy(event);
     return count;
 }

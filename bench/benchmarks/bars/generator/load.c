@@ -10,13 +10,16 @@
 #define USAGE \
     "arguments: produce PORT TOPIC PARTITIONS SECONDS BYTES RECORD_BYTES BATCH_RECORDS WARM_UP_SECONDS RATE\n" \
     "       or: consume PORT TOPIC PARTITIONS SECONDS BYTES READERS\n" \
-    "SECONDS or BYTES end the run. RATE is in batches per second, or 0 for a closed loop."
+    "SECONDS or BYTES end the run. RATE is in batches per second, or 0 for a closed loop. With a rate\n" \
+    "and several partitions, the client lingers as it does by default, and each batch goes to a random partition."
 // Unacknowledged batches of a closed loop.
 #define WINDOW 8
 
 struct load load;
 static double seconds, warm_up_s, started, started_cpu;
 static long bytes_max;
+// The latency of each batch of an open loop.
+static double *latencies_ms;
 static atomic_long bytes_read;
 static pthread_barrier_t barrier;
 
@@ -77,17 +80,16 @@ static int ascending(const void *left, const void *right) {
     return (*(double *)left > *(double *)right) - (*(double *)left < *(double *)right);
 }
 
-// Measures from the intended send. Acknowledgements arrive in order, because there is one partition.
+void note_ack(long number) { latencies_ms[number] = 1e3 * (elapsed() - number / load.rate); }
+
+// Measures from the intended send.
 static void produce_open(void) {
     long warm_up = warm_up_s * load.rate, measured = seconds * load.rate, count = warm_up + measured;
     long batch_bytes = (long)load.batch_records * load.record_bytes;
-    if (load.partitions != 1 || measured < 1) errx(2, "a rate needs one partition and at least one batch");
-    double *ms = calloc(count, sizeof *ms);
+    if (measured < 1) errx(2, "a rate needs at least one batch");
+    double *ms = latencies_ms = calloc(count, sizeof *ms);
     pthread_t sender = spawn(send_on_time, count);
-    for (long acked = 0, done = 0; done < count;) {
-        acked += receive_acks();
-        for (double now = elapsed(); done < acked / load.batch_records; done++) ms[done] = 1e3 * (now - done / load.rate);
-    }
+    for (long acked = 0; acked < count * load.batch_records;) acked += receive_acks();
     pthread_join(sender, NULL);
     report(count * batch_bytes, warm_up * batch_bytes);
     qsort(ms + warm_up, measured, sizeof *ms, ascending);

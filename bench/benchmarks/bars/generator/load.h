@@ -18,6 +18,8 @@ void open_producer(void);
 void send_batch(long number);
 // Waits for acknowledgements and returns their number of records. Another thread may send meanwhile.
 long receive_acks(void);
+// With a rate, receive_acks calls this for each record with the number of its batch.
+void note_ack(long number);
 
 // Connects this thread as a reader of the topic.
 void open_reader(int number);
