@@ -209,6 +209,8 @@ def test_a_single_node_reports_the_written_records_that_a_power_cut_has_lost(tes
             "topic", "alter", TOPIC, "--config", "ouzel.durability=written", "--config", "ouzel.flush.interval.ms=10000"
         )
         time.sleep(2)
+        # A flush for any other reason, such as ext4's journal, would save the record if it came before the cut.
+        node.disk.send("latency flushes 3000")
         produce_line(process)
         node.disk.send("cut lose-all")
         node.end()
