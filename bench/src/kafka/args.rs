@@ -70,7 +70,7 @@ pub struct RunArgs {
     #[arg(value_parser = value_parser!(u16).range(1..))]
     pub(crate) shards: Vec<u16>,
     /// Compare 1, 2, 4 and more shards, for as long as half of the cores are left for the generator
-    #[arg(long, help_heading = EMBEDDED, conflicts_with = "shards")]
+    #[arg(long, help_heading = EMBEDDED, alias = "scale", conflicts_with = "shards")]
     pub(crate) scaling: bool,
     /// Directory in which to create its data [default: the temporary directory, unless that is in memory]
     #[arg(long, help_heading = EMBEDDED, value_name = "DIR")]

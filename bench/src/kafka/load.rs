@@ -97,7 +97,7 @@ impl Metric {
             Metric::RecordsPerS => "records/s",
             Metric::MbPerS | Metric::CatchUpMbPerS => "MB/s",
             Metric::JobsPerS => "jobs/s",
-            Metric::P50Us => "us at p50",
+            Metric::P50Us => "us",
         }
     }
 }
@@ -127,7 +127,9 @@ impl Load {
             is_per_record: args.native,
         });
         let connections = closed_loop.map(|closed_loop| closed_loop.connections);
-        let partitions = args.partitions.unwrap_or(default.partitions.max(scale));
+        // Each partition of a queue needs a worker.
+        let partitions_min = if workload == Workload::Queue { scale.min(args.workers) } else { scale };
+        let partitions = args.partitions.unwrap_or(default.partitions.max(partitions_min));
         let partitions = partitions.min(connections.unwrap_or(u32::MAX));
         let thread_count = (cores / 2).clamp(1, THREADS_MAX.max(scale as usize)) as u32;
         let producers = match connections {
@@ -180,10 +182,15 @@ impl Load {
         }
     }
 
-    /// Returns what a record is to the broker: "request" if each one is sent on its own, and otherwise "record".
+    /// Returns what a record is to the broker: a "job" in a queue, a "request" if each one is sent on its own, and
+    /// otherwise just a "record".
     pub(crate) fn record_name(&self) -> &'static str {
         let is_sent_alone = self.closed_loop.is_some() && self.workload != Workload::Reads && self.shape().records == 1;
-        if is_sent_alone { "request" } else { "record" }
+        match self.workload {
+            Workload::Queue => "job",
+            _ if is_sent_alone => "request",
+            _ => "record",
+        }
     }
 
     /// Returns the name of the latency that ends when a consumer receives a record.
@@ -359,6 +366,7 @@ mod tests {
         let small = load(Workload::SmallRequests);
         assert_eq!((small.partitions, small.producers, connections(small)), (32, 32, 1_024));
         assert_eq!(connections(load(Workload::Latency)), 1);
+        assert_eq!([load(Workload::Queue).partitions, Load::of("queue").partitions], [20, 1]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use chrono::DateTime;
 
 use super::args::Workload;
+use super::load::Metric;
 use super::plot::{COLORS, Line, Plot, Scale, escaped};
 use super::results::{Comparison, Table, WorkloadResult};
 use super::summary::{Spread, Summary};
@@ -37,7 +38,7 @@ pub fn page(comparison: &Comparison) -> String {
     let cancelled = comparison.cancelled.then(|| "The run was interrupted, so the results are incomplete.".to_owned());
     html += &notes(comparison.failure.iter().map(|failure| format!("The run ended early: {failure}")).chain(cancelled));
     html += &table(&comparison.summary_table(), names.len());
-    html += &notes(comparison.invalid_reasons().into_iter().chain(comparison.shared_cores_warning()));
+    html += &notes(comparison.invalid_reasons().into_iter().chain(comparison.warning.clone()));
     html += &format!("<p>{}, starting at {started} UTC. {METHOD}</p>\n", escaped(&comparison.host_line()));
     html += &table(&comparison.targets_table(), names.len());
     for result in &comparison.workloads {
@@ -79,23 +80,25 @@ fn table(table: &Table, targets: usize) -> String {
 fn scaling_plots(result: &WorkloadResult) -> Vec<Plot> {
     let Some(shard_counts) = &result.shard_counts else { return Vec::new() };
     let plot = |title: String, of: fn(&Summary) -> Option<Spread>| {
-        let spreads = || shard_counts.iter().map(|count| f64::from(*count)).zip(result.summaries.iter().map(of));
-
-        // One line joins the medians, and each target adds a vertical one for the range of its rounds.
-        let medians = spreads().map(|(shards, spread)| (shards, spread.map(|spread| spread.median))).collect();
-        let mut lines = vec![Line { target: 0, name: "median".to_owned(), points: medians }];
-        for (target, (shards, spread)) in spreads().enumerate() {
-            let points = spread.into_iter().flat_map(|spread| [(shards, Some(spread.min)), (shards, Some(spread.max))]);
-            lines.push(Line { target, name: result.summaries[target].target.clone(), points: points.collect() });
+        // Each target's line leads from the previous target's median to its own, and then spans the range of its rounds.
+        let mut lines = Vec::new();
+        let mut previous = None;
+        for (target, (shards, summary)) in shard_counts.iter().zip(&result.summaries).enumerate() {
+            let Some(Spread { median, min, max }) = of(summary) else { continue };
+            let own = [median, min, max].map(|value| (f64::from(*shards), Some(value)));
+            let points = previous.replace(own[0]).into_iter().chain(own).collect();
+            lines.push(Line { target, name: summary.target.clone(), points });
         }
         Plot { title, x_label: "shards", x: Scale::Counts, y: Scale::Linear, lines, limit: None }
     };
 
+    let figure_title = match result.load.metric() {
+        Metric::P50Us if result.load.subscriptions > 0 => "End-to-end p50, in us".to_owned(),
+        Metric::P50Us => "Acknowledgement p50, in us".to_owned(),
+        metric => format!("Throughput, in {}", metric.unit()),
+    };
     let cpu_title = format!("Broker CPU per {}, in us", result.load.record_name());
-    vec![
-        plot(format!("Result, in {}", result.load.metric().unit()), |summary| summary.figure),
-        plot(cpu_title, |summary| summary.broker_cpu_us_per_record),
-    ]
+    vec![plot(figure_title, |summary| summary.figure), plot(cpu_title, Summary::broker_cpu_us)]
 }
 
 fn plots(result: &WorkloadResult) -> Vec<Plot> {

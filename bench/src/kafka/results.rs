@@ -43,6 +43,8 @@ pub struct Comparison {
     pub failure: Option<String>,
     /// Whether the operator ended the run early.
     pub cancelled: bool,
+    /// Set if the run compares more shards than the host has cores to spare.
+    pub warning: Option<String>,
 }
 
 /// The results of one workload.
@@ -91,6 +93,7 @@ impl Comparison {
             bench: "workloads",
             version: env!("CARGO_PKG_VERSION"),
             started_ms: now_ms(),
+            warning: shared_cores_warning(&targets, hardware.cores),
             hardware,
             valid: true,
             targets,
@@ -148,18 +151,6 @@ impl Comparison {
             format!("{} {} invalid: {message}", names.join(", "), if names.len() == 1 { "is" } else { "are" })
         };
         by_cause.into_values().map(sentence).collect()
-    }
-
-    /// Returns a warning if the run compares numbers of shards on a host that is too small to show what they gain.
-    pub fn shared_cores_warning(&self) -> Option<String> {
-        let largest = *compared_shard_counts(&self.targets)?.last()?;
-        (usize::from(largest) >= self.hardware.cores).then(|| {
-            format!(
-                "this host has no core to spare for the generator beside {}, so it understates their throughput; \
-                 compare the CPU time instead",
-                counted(largest, "shard")
-            )
-        })
     }
 
     /// Describes the generator and its host in one line.
@@ -225,15 +216,14 @@ impl WorkloadResult {
             row(&format!("{kind} max"), &|summary| Some(human_us(of(summary)?.max_us)));
         }
         row("p99 per round", &|summary| Some(summary.round_p99_us.filter(|_| summary.rounds > 1)?.text(human_us)));
-        let cpu_per_record = |summary: &Summary| summary.broker_cpu_us_per_record;
-        if self.load.closed_loop.is_some() || self.shard_counts.is_some() {
+        if self.load.closed_loop.is_some() || (self.shard_counts.is_some() && self.load.workers.is_none()) {
             let name = format!("broker CPU per {}", self.load.record_name());
-            row(&name, &|summary| Some(cpu_per_record(summary)?.text(cpu_time)));
+            row(&name, &|summary| Some(summary.broker_cpu_us_per_record?.text(cpu_time)));
         }
         if self.shard_counts.is_some() {
             let first = &self.summaries[0];
-            let ratio = |summary: &Summary| Some(cpu_per_record(summary)?.median / cpu_per_record(first)?.median);
-            row(&format!("  relative to {}", first.target), &|summary| Some(format!("{:.2}", ratio(summary)?)));
+            let ratio = |summary: &Summary| Some(summary.broker_cpu_us()?.median / first.broker_cpu_us()?.median);
+            row(&format!("CPU relative to {}", first.target), &|summary| Some(format!("{:.2}", ratio(summary)?)));
         }
         if self.load.closed_loop.is_some_and(|closed_loop| closed_loop.is_per_record || is_verbose) {
             row("client CPU per record", &|summary| Some(summary.generator_cpu_us_per_record?.text(cpu_time)));
@@ -259,6 +249,15 @@ impl WorkloadResult {
 fn compared_shard_counts(targets: &[TargetFacts]) -> Option<Vec<u16>> {
     let counts: Vec<u16> = targets.iter().map(|target| target.shards).collect::<Option<_>>()?;
     (counts.first() != counts.last()).then_some(counts)
+}
+
+/// Returns a warning if the run compares numbers of shards on a host that is too small to show what they gain.
+fn shared_cores_warning(targets: &[TargetFacts], cores: usize) -> Option<String> {
+    let largest = *compared_shard_counts(targets)?.last()?;
+    let shards = counted(largest, "shard");
+    (usize::from(largest) >= cores).then(|| {
+        format!("{shards} have to share this host's cores with the generator, so they look worse than on a larger host")
+    })
 }
 
 /// Returns the positions of the two targets in each ratio. The first target is usually the subject, but when we compare

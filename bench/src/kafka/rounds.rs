@@ -96,6 +96,7 @@ fn check_flags(args: &RunArgs, loads: &[Load], compares_shards: bool) -> Result<
         !(args.scaling || compares_shards) || !(args.has_targets() || args.native),
         "--scaling and a list of --shards only compare temporary brokers; run other comparisons separately"
     );
+    ensure!(args.set.iter().all(|(key, _)| key != "shards"), "--set cannot change the number of shards; use --shards");
     ensure!(
         args.has_embedded() || (args.shards == [1] && args.dir.is_none() && args.set.is_empty()),
         "--shards, --dir and --set configure the temporary broker; add --embedded to measure one too"

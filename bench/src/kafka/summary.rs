@@ -116,6 +116,11 @@ impl Summary {
             end_to_end_latencies,
         }
     }
+
+    /// Returns the broker's CPU time for each job of a queue, or for each record of any other workload.
+    pub(crate) fn broker_cpu_us(&self) -> Option<Spread> {
+        self.broker_cpu_us_per_job.or(self.broker_cpu_us_per_record)
+    }
 }
 
 fn notes_of_counts(counts: &Counts) -> Vec<String> {

@@ -83,8 +83,8 @@ fn print_tables(comparison: &Comparison, is_verbose: bool) -> Result<()> {
         print_line("the run was interrupted, so the results are incomplete")?;
     }
     comparison.invalid_reasons().iter().try_for_each(|reason| print_line(&printable(reason)))?;
-    if let Some(warning) = comparison.shared_cores_warning() {
-        print_line(&warning)?;
+    if let Some(warning) = &comparison.warning {
+        print_line(warning)?;
     }
 
     print_line(&format!("\n{}\n", comparison.host_line()))?;
