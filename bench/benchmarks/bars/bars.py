@@ -135,16 +135,18 @@ def judge_native_reads(rounds):
 
 
 def judge_two_shards(rounds):
-    def figure(sample, side, key):
-        return sample["two-shards"][side][key]["median"]
+    def cpu_us(samples, side):
+        return samples["two-shards"][side]["broker_cpu_us_per_record"]["median"]
 
-    def ratio(key):
-        return median(rounds, lambda s: figure(s, "two", key) / figure(s, "one", key))
+    def ratio(side):
+        return median(rounds, lambda s: cpu_us(s, side) / cpu_us(s, "one"))
 
-    cpu = "broker_cpu_us_per_record"
-    two, one = (median(rounds, lambda s, side=side: figure(s, side, cpu)) for side in ("two", "one"))
-    text = f"{ratio(cpu):.2f} ({two:.1f} against {one:.1f} us per request), {ratio('figure'):.2f} x the throughput"
-    return verdict(ratio(cpu) <= 1.5, text)
+    def describe(side):
+        return f"{ratio(side):.2f} ({median(rounds, lambda s: cpu_us(s, side)):.1f} us)"
+
+    one = median(rounds, lambda s: cpu_us(s, "one"))
+    text = f"{describe('two')}, {describe('two-on-one-core')} on one core; one shard takes {one:.1f} us per request"
+    return verdict(ratio("two") <= 2 and ratio("two-on-one-core") <= 1.4, text)
 
 
 def judge_moderate_load(rounds):
@@ -366,7 +368,7 @@ BARS = [
     suite_bar("small-fetches", 0.8),
     suite_bar("cached-reads", 0.5),
     Bar("native-reads", "client CPU <= 0.8 x Kafka protocol", ("native-reads",), judge_native_reads),
-    Bar("two-shards", "CPU per request <= 1.5 x one shard", ("two-shards",), judge_two_shards),
+    Bar("two-shards", "CPU <= 2 x one, 1.4 x on one core", ("two-shards",), judge_two_shards),
     Bar("moderate-load", "<= 0.4 commits per request", ("moderate-load",), judge_moderate_load),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
     Bar("fairness", "each partition >= 0.5 x equal share", ("fairness",), judge_fairness),

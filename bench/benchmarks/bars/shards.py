@@ -8,7 +8,7 @@ import time
 
 from benchmarks.bars import loads
 from benchmarks.bars.fixtures import on
-from benchmarks.measuring import BROKER_CORE, FIO_SYNC, GENERATOR_CORE
+from benchmarks.measuring import BROKER_CORE, FIO_SYNC, GENERATOR_CORE, run
 from harness import brokers, wire
 
 # 20 MB/s of single records with keys, which librdkafka turns into about 8,000 small requests per second.
@@ -47,10 +47,28 @@ def warm_pair(machine):
 
 
 def full_speed(machine, pair):
-    """Returns the summary of each broker under as many single-record requests as it takes."""
-    machine.settle(*pair.sides.values())
-    report = machine.suite(pair.in_turns(), "small-requests", "--connections", 64, "--rounds", 1)
-    return {summary["target"]: summary for summary in report["workloads"][0]["summaries"]}
+    """Returns the summary of each broker under as many single-record requests as it takes. For `two-on-one-core`, both
+    shards run on the first core, which leaves out what the host charges for using a second one."""
+
+    def summaries(brokers):
+        machine.settle(*pair.sides.values())
+        flags = "--connections", 64, "--rounds", 1, "--warmup-max", 0
+        report = machine.suite(brokers, "small-requests", *flags)
+        return {summary["target"]: summary for summary in report["workloads"][0]["summaries"]}
+
+    found = summaries(pair.in_turns())
+    with on_first_core(pair.sides["two"]):
+        return found | summaries({"two-on-one-core": pair.sides["two"]})
+
+
+@contextlib.contextmanager
+def on_first_core(broker):
+    """Moves all threads of a broker to the first core until the end of the block."""
+    run(["taskset", "--all-tasks", "--pid", "--cpu-list", BROKER_CORE, broker.process.pid])
+    try:
+        yield
+    finally:
+        run(["taskset", "--all-tasks", "--pid", "--cpu-list", broker.cpus, broker.process.pid])
 
 
 def moderate_load(machine, pair):
