@@ -71,6 +71,10 @@ def test_a_fast_reader_soon_gets_as_much_for_each_round_trip_as_it_asks_for(test
     with live_producer(broker):
         deep = kind(testbed, broker, "deep")
         assert max(deep.fetch()[0] for _ in range(5)) > 0.7 * MIB
+
+    # A fetch only keeps reading for 50 ms, so from a cold disk its size would depend on the speed of that disk.
+    for segment in pathlib.Path(broker.data).rglob("*.segment"):
+        segment.read_bytes()
     deep.partition_bytes = 8 * MIB
     assert max(deep.fetch()[0] for _ in range(6)) > 0.7 * 8 * MIB
 
