@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
+use ouzel_protocol::native::{Api, BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestorePlan};
 use ouzel_protocol::{ErrorCode, TopicId};
 
 use crate::support::kafka::{self, KafkaClient, produce_request, produce_result};
@@ -134,6 +135,37 @@ fn no_batch_overtakes_one_that_came_before_its_topic_on_any_shard() {
         let errors = [1, 2, 0, 2, 1, 2, 4].map(|sequence| send(partition, sequence));
         assert_eq!(errors, [wait, wait, ok, wait, ok, ok, KafkaError::OUT_OF_ORDER_SEQUENCE_NUMBER]);
         assert_eq!(client.read_all(topic, partition.cast_unsigned(), 0), numbered(0, &["0", "1", "2"]));
+    }
+    broker.stop().expect("a clean stop");
+}
+
+/// The topic exists here, so unlike in the previous test, these small requests are refused on the fast path.
+#[test]
+fn no_batch_overtakes_one_that_came_during_a_restore_on_any_shard() {
+    let dir = directory();
+    let broker = start(dir.path(), 2);
+    let mut client = Client::connect(broker.addresses().shards[0]);
+    let id = producer_id(&mut client);
+    let request = BeginRestoreRequest {
+        name: "restored".to_owned(),
+        partitions: 2,
+        replication_factor: 1,
+        configs: Vec::new(),
+        plan: RestorePlan { source: "backup".to_owned(), accepts_loss: false, replaces: None },
+        original_id: None,
+    };
+    let response = client.call(Api::BeginRestore, |out| request.encode(out));
+    let topic_id = BeginRestoreResponse::decode(&response).expect("a response").topic_id;
+    let send = |client: &mut Client, partition, sequence: u32| {
+        client.produce(-1, &[(topic_id, partition, &stamped(id, 0, sequence, &[&sequence.to_string()]))])[0].error
+    };
+    assert_eq!([send(&mut client, 0, 0), send(&mut client, 1, 0)], [ErrorCode::TopicRestoring; 2]);
+
+    client.call(Api::FinishRestore, |out| FinishRestoreRequest { topic_id, gaps: Vec::new() }.encode(out));
+    for partition in 0..2 {
+        let errors = [1, 0, 1].map(|sequence| send(&mut client, partition, sequence));
+        assert_eq!(errors, [ErrorCode::NotEnoughReplicas, ErrorCode::None, ErrorCode::None]);
+        assert_eq!(client.read_all(topic_id, partition, 0), numbered(0, &["0", "1"]));
     }
     broker.stop().expect("a clean stop");
 }
