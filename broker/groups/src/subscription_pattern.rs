@@ -13,8 +13,9 @@ use ouzel_protocol::MetadataVersion;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 use regex_automata::{Anchored, Input};
-use regex_syntax::ParserBuilder;
+use regex_syntax::ast::{self, Ast, Flag};
 use regex_syntax::hir::literal::Extractor;
+use regex_syntax::hir::translate::TranslatorBuilder;
 use regex_syntax::hir::{Hir, Look};
 
 use super::error::GroupError;
@@ -125,8 +126,36 @@ fn syntax(text: &str) -> Result<Hir, GroupError> {
     if text.len() > PATTERN_BYTES_MAX {
         return Err(invalid(format!("{} bytes, the limit is {PATTERN_BYTES_MAX}", text.len())));
     }
-    let mut parser = ParserBuilder::new().nest_limit(PATTERN_DEPTH_MAX).unicode(false).utf8(false).build();
-    parser.parse(text).map_err(|error| invalid(short(&error)))
+    let parsed = ast::parse::ParserBuilder::new().nest_limit(PATTERN_DEPTH_MAX).build().parse(text);
+    let parsed = parsed.map_err(|error| invalid(short(&error)))?;
+    ast::visit(&parsed, NoUnicodeFlag)?;
+
+    let mut translator = TranslatorBuilder::new().unicode(false).utf8(false).build();
+    translator.translate(text, &parsed).map_err(|error| invalid(short(&error)))
+}
+
+/// Rejects the flag `u`, which RE2 does not have either. With it, a short pattern can take seconds to translate.
+struct NoUnicodeFlag;
+
+impl ast::Visitor for NoUnicodeFlag {
+    type Output = ();
+    type Err = GroupError;
+
+    fn visit_pre(&mut self, node: &Ast) -> Result<(), GroupError> {
+        let flags = match node {
+            Ast::Flags(set) => Some(&set.flags),
+            Ast::Group(group) => group.flags(),
+            _ => None,
+        };
+        if flags.and_then(|flags| flags.flag_state(Flag::Unicode)) == Some(true) {
+            return Err(invalid("the flag u is not supported".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), GroupError> {
+        Ok(())
+    }
 }
 
 fn invalid(reason: String) -> GroupError {
@@ -134,7 +163,7 @@ fn invalid(reason: String) -> GroupError {
 }
 
 /// Returns the last line of a parser's report, which has the reason. The lines before it draw the pattern.
-fn short(error: &regex_syntax::Error) -> String {
+fn short(error: &impl ToString) -> String {
     let report = error.to_string();
     report.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
 }
@@ -199,6 +228,10 @@ mod tests {
         // Syntax that needs backtracking is not supported.
         assert!(reason("(?=a)b").contains("look-around"));
         assert!(reason("(a)\\1").contains("backreferences"));
+        // Other parts of the binary link the Unicode tables, but patterns must not reach them.
+        for pattern in ["(?ui)\\p{Any}", "a(?iu:\\w)", "\\pL"] {
+            assert!(SubscriptionPattern::parse(pattern).is_err(), "{pattern}");
+        }
     }
 
     #[test]
