@@ -77,8 +77,10 @@ static SUPPORTS_TEST_LEVEL: AtomicBool = AtomicBool::new(false);
 impl FeatureLevel {
     /// The lowest level that this binary supports. The levels below it were never released.
     pub const OLDEST: FeatureLevel = FeatureLevel(12);
+    /// The level of everything that 0.2.0 adds, such as the schema registry.
+    pub const V0_2: FeatureLevel = FeatureLevel(13);
     /// The highest level that has real formats and messages.
-    const NEWEST: FeatureLevel = Self::OLDEST;
+    const NEWEST: FeatureLevel = Self::V0_2;
 
     /// Returns the highest level that this binary supports.
     #[must_use]

@@ -267,6 +267,10 @@ pub enum Mutation {
     SingleNodeRestoreIgnored,
     /// Gossip that was relayed before a link ended still counts as a sign of life.
     OldGossipCounts,
+    /// The schema registry's log accepts an append wherever it ends (rule R2).
+    SchemaAppendUnchecked,
+    /// The schema registry skips no ids after a loss (rule R3).
+    SchemaLossIgnored,
     /// Each client connection leaks 64 KiB.
     ConnectionLeaksMemory,
 }

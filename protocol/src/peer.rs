@@ -11,6 +11,7 @@ mod moves;
 mod operations;
 mod repair;
 mod report;
+mod schema_calls;
 mod security;
 mod share_calls;
 mod transaction_calls;
@@ -29,6 +30,7 @@ pub use moves::{ArriveRequest, DiskUse, FrozenEnd, MoveEstimate, MoveProgress, M
 pub use operations::{Operation, operations, write_barrier, write_batch, write_deletion, write_log_start};
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
+pub use schema_calls::{SCHEMA_LOSS_RECORD, SchemaLogPart, SchemaLogPosition};
 pub use security::{CaClient, SecurityDetails, SecurityReport, Violation};
-pub use share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
+pub use share_calls::{BatchBytes, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
 pub use transaction_calls::{MarkersRequest, ResolveRequest, TransactionVerification, Verified, VerifyRequest};

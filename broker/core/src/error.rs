@@ -26,6 +26,8 @@ pub enum MetadataError {
          limit, durability and tiering cannot be changed"
     )]
     InternalTopic { name: String },
+    #[error("this topic stores the schema registry and cannot be deleted; use `ouzel schema delete` instead")]
+    SchemasTopicNeeded,
     #[error("cannot restore the topic: {detail}")]
     InvalidRestore { detail: &'static str },
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]

@@ -74,7 +74,8 @@ pub use metadata::{Cause, Decommission, Move, MoveRecord, NodeTraits, Phase, Rep
 pub use metadata::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{
-    DifferingSetting, LogEnd, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry, follows_loss,
+    DifferingSetting, LogEnd, Member, NodesDue, Registration, ReplicaSet, counters_may_be_lost, decode_entry,
+    encode_entry, follows_loss,
 };
 pub use metadata::{FinalOffset, Restore, RestoreStart};
 pub use pending_chunks::PendingChunks;

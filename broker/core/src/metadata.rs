@@ -84,7 +84,7 @@ pub use record::{Placement, Record, ShardMove};
 pub use restore_state::{FinalOffset, Restore, RestoreStart};
 pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
-pub use succession::{LogEnd, follows_loss};
+pub use succession::{LogEnd, counters_may_be_lost, follows_loss};
 pub use tier::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};
 
 /// All metadata at one version. Equal images respond to the same command with the same record.

@@ -13,6 +13,7 @@ pub(crate) mod moves;
 pub(crate) mod queues;
 pub(crate) mod repair;
 pub(crate) mod reports;
+pub(crate) mod schema_log;
 pub(crate) mod tiers;
 pub(crate) mod transactions;
 
@@ -20,7 +21,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
-use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use ouzel_protocol::{Offset, PartitionIndex, ShardIndex};
 
 use self::backups::Backups;
@@ -32,6 +33,7 @@ use self::moves::Moves;
 use self::queues::Queues;
 use self::repair::Repair;
 use self::reports::{Reporter, Sources};
+use self::schema_log::SchemaLog;
 use self::tiers::Tiers;
 use self::transactions::Transactions;
 use crate::cluster::member::ShardPeers;
@@ -53,6 +55,7 @@ pub(crate) struct Services {
     _repair: Rc<Repair>,
     _tiers: Rc<Tiers>,
     _backups: Rc<Backups>,
+    _schema_log: Rc<SchemaLog>,
 }
 
 impl Services {
@@ -103,6 +106,7 @@ impl Services {
             _repair: repair,
             _tiers: tiers,
             _backups: backups,
+            _schema_log: SchemaLog::start(state),
         })
     }
 
@@ -121,10 +125,11 @@ impl Services {
 
 impl InternalTopics for Services {
     fn tombstones_end(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
-        if topic == OFFSETS_TOPIC {
-            self.groups.tombstones_end(partition)
-        } else {
-            self.transactions.tombstones_end(partition)
+        match topic {
+            OFFSETS_TOPIC => self.groups.tombstones_end(partition),
+            // The registry writes no tombstones.
+            SCHEMAS_TOPIC => Some(Offset::ZERO),
+            _ => self.transactions.tombstones_end(partition),
         }
     }
 }

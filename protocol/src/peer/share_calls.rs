@@ -48,12 +48,12 @@ structures! {
     }
 }
 
-/// One batch of dead letters, in Kafka's dialect.
+/// Whole record batches, such as one of dead letters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeadLetterBatch(pub Vec<u8>);
+pub struct BatchBytes(pub Vec<u8>);
 
 /// A `u32` length and the bytes.
-impl Field for DeadLetterBatch {
+impl Field for BatchBytes {
     const BYTES_MIN: usize = 4;
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
@@ -122,7 +122,7 @@ mod tests {
         check_golden_field(&store, &golden);
         check_golden_field(&OffsetSpec::Earliest, "feffffffffffffff");
         check_golden_field(&OffsetSpec::Timestamp(7), "0700000000000000");
-        check_golden_field(&DeadLetterBatch(vec![1, 2]), "02000000 0102");
+        check_golden_field(&BatchBytes(vec![1, 2]), "02000000 0102");
     }
 
     #[test]

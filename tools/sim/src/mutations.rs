@@ -162,8 +162,9 @@ impl Simulator {
             | Mutation::EarlyAckDuringStall
             | Mutation::CompactionPassesStable
             | Mutation::AbortedKeysNoted
-            | Mutation::CommittedStaysTransactional => Self::Tests,
-            Mutation::ConnectionLeaksMemory => Self::Suites,
+            | Mutation::CommittedStaysTransactional
+            | Mutation::SchemaLossIgnored => Self::Tests,
+            Mutation::ConnectionLeaksMemory | Mutation::SchemaAppendUnchecked => Self::Suites,
         }
     }
 }

@@ -4,7 +4,7 @@ use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::Reason;
-use ouzel_protocol::{DirectoryId, Incarnation, MetadataVersion, ShardIndex, TopicId};
+use ouzel_protocol::{DirectoryId, FeatureLevel, Incarnation, MetadataVersion, ShardIndex, TopicId};
 
 use super::*;
 use crate::access::AccessChange;
@@ -28,6 +28,7 @@ impl Cluster {
 
     fn in_racks(racks: &[Option<&str>]) -> Self {
         let mut image = MetadataImage::new();
+        run(&mut image, Command::RaiseLevel { level: FeatureLevel::newest() });
         let linked: BTreeSet<_> = (0..racks.len() as u32).map(NodeId).collect();
         linked.iter().zip(racks).for_each(|(node, rack)| join(&mut image, *node, *rack));
         for (name, replication_factor) in [("three", 3), ("one", 1)] {

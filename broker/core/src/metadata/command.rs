@@ -177,6 +177,9 @@ impl Command {
     /// (`docs/design/testing.md`).
     pub(super) fn level(&self) -> FeatureLevel {
         match self {
+            Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } if name == internal::SCHEMAS_TOPIC => {
+                FeatureLevel::V0_2
+            }
             Self::CreateTopic { configs, .. }
             | Self::BeginRestore { configs, .. }
             | Self::CreateAssigned { configs, .. } => level_of_values(configs, setting_levels::of_topic),

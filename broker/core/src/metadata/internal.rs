@@ -5,7 +5,7 @@
 use ouzel_protocol::TopicId;
 use ouzel_protocol::holders::Holder;
 
-use super::{Command, Topic};
+use super::{Command, Record, Topic};
 use crate::error::MetadataError;
 use crate::limits::MESSAGE_BYTES_MAX_MAX;
 use crate::topic_config::{ACCEPT_LOSS, TopicConfig, TopicSetting};
@@ -14,13 +14,15 @@ use crate::topic_config::{ACCEPT_LOSS, TopicConfig, TopicSetting};
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that stores transactional ids, with Kafka's name.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
-/// Number of partitions of each of these topics, as in Kafka. It never changes, because the partition of a group or of
-/// a transactional id follows from it.
+/// The topic that stores the schema registry. It has one partition.
+pub const SCHEMAS_TOPIC: &str = "__ouzel_schemas";
+/// Number of partitions of the coordinators' topics, as in Kafka. It never changes, because the partition of a group
+/// or of a transactional id follows from it.
 pub const INTERNAL_PARTITION_COUNT: u32 = 50;
 
 /// Names of internal topics, here and in Kafka.
 const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"];
-/// The prefix that is reserved for the internal topics of later versions. If clients could create such a topic now, a
+/// The prefix that is reserved for ouzel's own internal topics. If clients could create such a topic now, a
 /// later version would take their records for its own state.
 const RESERVED_PREFIX: &str = "__ouzel_";
 
@@ -42,12 +44,12 @@ impl Topic {
 }
 
 impl Command {
-    /// Returns the command that creates [`OFFSETS_TOPIC`] or [`TRANSACTIONS_TOPIC`].
+    /// Returns the command that creates [`OFFSETS_TOPIC`], [`TRANSACTIONS_TOPIC`] or [`SCHEMAS_TOPIC`].
     pub fn create_internal_topic(name: &str, topic_id: TopicId) -> Self {
         Self::CreateTopic {
             name: name.to_owned(),
             topic_id,
-            partitions: INTERNAL_PARTITION_COUNT,
+            partitions: internal_partition_count(name),
             replication_factor: 0,
             configs: internal_configs(name),
             holder: Holder::UNKNOWN,
@@ -55,11 +57,19 @@ impl Command {
     }
 }
 
+fn internal_partition_count(name: &str) -> u32 {
+    if name == SCHEMAS_TOPIC { 1 } else { INTERNAL_PARTITION_COUNT }
+}
+
 /// Returns the settings of an internal topic. The largest batches are allowed, because the record of a group has the
 /// metadata of all its members. Segments are small, because compaction reaches only those that have ended. For groups,
-/// their size is Kafka's. Transactions write far more records for each key.
+/// their size is Kafka's. The other topics have far less live data.
 fn internal_configs(name: &str) -> Vec<(String, String)> {
-    let segment_mib = if name == TRANSACTIONS_TOPIC { 2 } else { 100 };
+    let segment_mib = match name {
+        TRANSACTIONS_TOPIC => 2,
+        SCHEMAS_TOPIC => 16,
+        _ => 100,
+    };
     let configs = [
         ("cleanup.policy", "compact".to_owned()),
         ("max.message.bytes", MESSAGE_BYTES_MAX_MAX.to_string()),
@@ -71,13 +81,13 @@ fn internal_configs(name: &str) -> Vec<(String, String)> {
 /// Refuses to create an internal topic, except for those that exist here, with the broker's own partitions and
 /// settings.
 pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, String)]) -> Result<(), MetadataError> {
-    if name.starts_with(RESERVED_PREFIX) {
+    if name.starts_with(RESERVED_PREFIX) && name != SCHEMAS_TOPIC {
         let detail = format!("names that start with {RESERVED_PREFIX} are reserved for ouzel's internal topics");
         return Err(MetadataError::IllegalTopicName { name: name.to_owned(), detail });
     }
 
-    let is_as_made_here = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&name)
-        && partitions == INTERNAL_PARTITION_COUNT
+    let is_as_made_here = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SCHEMAS_TOPIC].contains(&name)
+        && partitions == internal_partition_count(name)
         && configs == internal_configs(name).as_slice();
     if is_internal(name) && !is_as_made_here { Err(refusal(name)) } else { Ok(()) }
 }
@@ -96,6 +106,14 @@ pub(super) fn check_alter(topic: &Topic, partitions: Option<u32>, config: &Topic
     let is_unchanged = |setting: &TopicSetting| config.override_of(setting) == topic.config.override_of(setting);
     let is_allowed = TopicConfig::settings().iter().all(|setting| is_unchanged(setting) || is_harmless(setting));
     if is_allowed && partitions.is_none() { Ok(()) } else { Err(refusal(&topic.name)) }
+}
+
+/// Returns the record that deletes a topic. Without its topic, the schema registry would issue the same ids again.
+pub(super) fn deletion(topic: &Topic) -> Result<Record, MetadataError> {
+    if topic.name == SCHEMAS_TOPIC {
+        return Err(MetadataError::SchemasTopicNeeded);
+    }
+    Ok(Record::TopicDeleted { topic_id: topic.topic_id })
 }
 
 fn refusal(name: &str) -> MetadataError {

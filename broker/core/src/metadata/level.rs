@@ -35,8 +35,6 @@ pub(super) fn check(level: FeatureLevel) -> Result<FeatureLevel, MetadataError> 
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::ClusterId;
-
     use super::*;
     use crate::{Command, MetadataImage, Record};
 
@@ -63,16 +61,5 @@ mod tests {
 
         let raised = MetadataImage { raised_level: Some(level), ..MetadataImage::new() };
         assert_eq!(MetadataImage::decode_snapshot(&raised.encode_snapshot()).err(), too_high);
-    }
-
-    #[test]
-    fn a_command_is_refused_until_the_cluster_has_its_level() {
-        // No command needs more than the oldest level yet, so the image has to pretend.
-        let needed = FeatureLevel::OLDEST;
-        let level = FeatureLevel(needed.0 - 1);
-        let image = MetadataImage { raised_level: Some(level), ..MetadataImage::new() };
-
-        let outcome = image.propose(Command::NameCluster { cluster_id: ClusterId(1) });
-        assert_eq!(outcome, Err(MetadataError::LevelTooLow { needed, level }));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 
-use super::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use super::internal::{OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC};
 use super::record::{Placement, ShardMove};
 use super::sets::Groups;
 use super::{MetadataImage, Pin, Topic};
@@ -86,7 +86,8 @@ fn placer<'a>(image: &MetadataImage, topic: Option<&Topic>, counts: &'a ShardCou
         }
     }
 
-    let internal = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter_map(|name| image.topic_named(name));
+    let internal =
+        [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SCHEMAS_TOPIC].into_iter().filter_map(|name| image.topic_named(name));
     for partition in internal.flat_map(|topic| &topic.partitions) {
         of_cluster.remove(image.replicas(partition), image.slot(partition));
     }

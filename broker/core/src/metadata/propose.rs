@@ -105,9 +105,9 @@ impl MetadataImage {
             Command::AddAssigned { name, partitions, replicas } => {
                 self.propose_alter(&name, Some(partitions), &[], Choice { named: Some(&replicas), down })
             }
-            Command::DeleteTopic { name } => Ok(Record::TopicDeleted { topic_id: self.existing(&name)?.topic_id }),
+            Command::DeleteTopic { name } => internal::deletion(self.existing(&name)?),
             Command::DeleteTopicById { topic_id } => match self.topic(topic_id) {
-                Some(_) => Ok(Record::TopicDeleted { topic_id }),
+                Some(topic) => internal::deletion(topic),
                 None => Err(MetadataError::UnknownTopicId { topic_id }),
             },
             Command::AlterTopic { name, partitions, configs } => {

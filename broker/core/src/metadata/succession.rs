@@ -170,6 +170,19 @@ pub fn follows_loss(epoch: LeaderEpoch, earlier: LeaderEpoch) -> bool {
     u64::from(epoch.0.saturating_sub(earlier.0)) >= SKIPPED_EPOCH_COUNT
 }
 
+/// Returns whether records may have been lost since a batch of epoch `last`, or from a log that is empty. `led` has the
+/// current leader epoch.
+///
+/// Unlike [`LogEnd::of`], this needs no regular appends, but a few hundred elections look like a restore. That suits a
+/// counter for which skipping is harmless (rule R3).
+pub fn counters_may_be_lost(led: &Partition, last: Option<LeaderEpoch>) -> bool {
+    match last {
+        Some(last) => u64::from(led.leader_epoch.0.abs_diff(last.0)) >= RESTORE_TERM_COUNT / 2,
+        // The whole partition may have been created after the backup that this cluster continues.
+        None => led.partition_id.0 >= SKIPPED_ID_COUNT || u64::from(led.leader_epoch.0) >= SKIPPED_EPOCH_COUNT / 2,
+    }
+}
+
 /// Returns an epoch above any that a lost assignment may have shown, but at most `max`.
 pub(super) fn far_above(first_epoch: LeaderEpoch, term_max: u64, max: u32) -> LeaderEpoch {
     let skipped = term_max.saturating_add(SKIPPED_EPOCH_COUNT);

@@ -24,7 +24,11 @@ use takeover::Takeover;
 
 /// The memory of a node's state, by kind.
 #[derive(Debug)]
-pub(crate) struct StateMemory([Account; StateKind::ALL.len()]);
+pub(crate) struct StateMemory {
+    accounts: [Account; StateKind::ALL.len()],
+    /// The memory of the schema registry, which the admin server limits and reports.
+    pub(crate) registry_bytes: AtomicUsize,
+}
 
 #[derive(Debug, Default)]
 struct Account {
@@ -64,13 +68,14 @@ impl StateMemory {
     /// Derives the limits from the memory of the whole node.
     pub(crate) fn new(node_bytes: u64) -> Self {
         let node_bytes = usize::try_from(node_bytes).unwrap_or(usize::MAX);
-        Self(StateKind::ALL.map(|kind| Account {
+        let accounts = StateKind::ALL.map(|kind| Account {
             bytes_max: match kind {
                 StateKind::Groups | StateKind::Topics | StateKind::Transactions => node_bytes / 4,
                 StateKind::Members => node_bytes / 8,
             },
             ..Account::default()
-        }))
+        });
+        Self { accounts, registry_bytes: AtomicUsize::new(0) }
     }
 
     pub(crate) fn usage(&self, kind: StateKind) -> StateUsage {
@@ -92,7 +97,8 @@ impl StateMemory {
 
     /// Returns the memory of all kinds together.
     pub(crate) fn used_bytes(&self) -> usize {
-        self.0.iter().map(|account| account.used_bytes.load(Ordering::Relaxed)).sum()
+        let used = self.accounts.iter().map(|account| &account.used_bytes).chain([&self.registry_bytes]);
+        used.map(|bytes| bytes.load(Ordering::Relaxed)).sum()
     }
 
     /// Returns the room for the next event of a group. Events on other shards may take the same room at the same time,
@@ -166,7 +172,7 @@ impl StateMemory {
     }
 
     fn account(&self, kind: StateKind) -> &Account {
-        &self.0[kind as usize]
+        &self.accounts[kind as usize]
     }
 }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_broker_core::limits::RESTORE_TERM_COUNT;
-use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_broker_core::metadata::internal::SCHEMAS_TOPIC;
 use ouzel_broker_core::replica::{Loss, first_state, state_after_loss, state_of_sole_voter_after_loss};
 use ouzel_broker_core::{Cause, MetadataImage, Partition, Phase, ReplicaSet};
 use ouzel_protocol::mutation::Mutation;
@@ -16,7 +16,7 @@ use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
 
 use crate::config::setup::ShardSetup;
 use crate::node::identity::Origin;
-use crate::shard::loss_batch::loss_batch;
+use crate::shard::loss_batch::{TOPICS_WITH_COUNTERS, loss_batch};
 use crate::startup::error::StartError;
 
 /// Topics that an error names.
@@ -99,7 +99,7 @@ pub(super) fn skip_tiered_offsets(node: NodeId, image: &MetadataImage, origin: O
 }
 
 /// Keeps counters from returning that lost records may have had. After a restore, the replicas skip terms. An only
-/// replica of `__transaction_state` gets the loss record if it may have lost its end (rule X13).
+/// replica of a topic with counters gets the loss record if it may have lost its end (rules X13 and R3).
 pub(super) fn advance_counters(node: NodeId, image: &MetadataImage, origin: Origin, recovered: &mut RecoveryResult) {
     let restored = recovered.sets.values_mut().filter(|_| origin == Origin::Restored);
     for state in restored.filter_map(|stored| stored.state.as_mut()) {
@@ -107,14 +107,17 @@ pub(super) fn advance_counters(node: NodeId, image: &MetadataImage, origin: Orig
         state.term = state.term.max(state.recovery.unwrap_or_default().term + RESTORE_TERM_COUNT);
     }
 
-    let partitions = image.topic_named(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
-    for id in partitions.filter(|one| one.leader == Some(node)).map(|one| one.partition_id) {
-        let has_lost = origin != Origin::Own || recovered.report.lost.iter().any(|lost| lost.partition == id);
-        if let Some(copy) = recovered.partitions.get_mut(&id).filter(|copy| has_lost && copy.end_offset > Offset::ZERO)
-        {
-            copy.skip_to(Offset(copy.end_offset.0 + LOST_RECORD_COUNT_MAX));
-            let (header, batch) = loss_batch(copy.end_offset, copy.leader_epoch);
-            copy.push(&header, &batch);
+    for topic in TOPICS_WITH_COUNTERS.into_iter().filter_map(|name| image.topic_named(name)) {
+        for id in topic.partitions.iter().filter(|one| one.leader == Some(node)).map(|one| one.partition_id) {
+            let has_lost = origin != Origin::Own || recovered.report.lost.iter().any(|lost| lost.partition == id);
+            if let Some(copy) = recovered.partitions.get_mut(&id)
+                && has_lost
+                && (copy.end_offset > Offset::ZERO || topic.name == SCHEMAS_TOPIC)
+            {
+                copy.skip_to(Offset(copy.end_offset.0 + LOST_RECORD_COUNT_MAX));
+                let (header, batch) = loss_batch(&topic.name, copy.end_offset, copy.leader_epoch);
+                copy.push(&header, &batch);
+            }
         }
     }
 }

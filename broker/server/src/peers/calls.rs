@@ -10,11 +10,11 @@ use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
 use ouzel_protocol::native::RestoreGroupRequest;
 use ouzel_protocol::peer::{
-    ArriveRequest, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, CutResponse, DeadLetterBatch,
+    ArriveRequest, BatchBytes, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, CutResponse,
     DigestRequest, DigestResponse, DiskUse, FoundOffset, FrozenEnd, ListRequest, LoadShareRequest, LoadedShare,
     LogStartsRequest, Manifest, MarkersRequest, MoveEstimate, MoveProgress, MoveRequest, PackOutcome, PackRequest,
-    ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SizedExtent, StoreShareRequest,
-    TransactionVerification, Verdict, Verified, VerifyRequest,
+    ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SchemaLogPart, SchemaLogPosition, SizedExtent,
+    StoreShareRequest, TransactionVerification, Verdict, Verified, VerifyRequest,
 };
 use ouzel_protocol::{
     MetadataVersion, NodeId, Offset, OffsetSpec, PartitionId, ProducerId, ProducerIdentity, structures,
@@ -39,6 +39,8 @@ pub(crate) const MOVE_REPORT_WAIT: Duration = Duration::from_millis(500);
 pub(crate) const BACKUP_TIME_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// The time limit of calls to coordinators and partition leaders. Their handlers give up sooner than this.
 const LEADER_CALL_WAIT: Duration = Duration::from_secs(8);
+/// The time limit of the schema registry's calls. An HTTP request should have the time to try again at a new leader.
+const SCHEMA_CALL_WAIT: Duration = Duration::from_secs(4);
 /// The time limit of a background comparison's calls, which queue up behind those of all other shards.
 const COMPARISON_WAIT: Duration = Duration::from_secs(300);
 /// The time limit of a report from one shard, which may itself have to wait for other nodes.
@@ -239,7 +241,7 @@ calls! {
     62: FindOffset { partition: PartitionId, spec: OffsetSpec } -> FoundOffset,
         Control, Any, Coordinators, LEADER_CALL_WAIT;
     /// Appends dead letters at the leader of a partition, and waits until they are durable.
-    63: AppendDeadLetters { partition: PartitionId, batch: DeadLetterBatch } -> (),
+    63: AppendDeadLetters { partition: PartitionId, batch: BatchBytes } -> (),
         Control, Any, Coordinators, LEADER_CALL_WAIT;
     /// Has a node hold back records from a worker, and says whether the worker has none there (rule S15).
     64: IsolateWorker { group: String, claimant: u64 } -> bool,
@@ -282,4 +284,15 @@ calls! {
     /// Asks a node whether it has recently restarted after a crash.
     79: HasCrashed {} -> bool,
         Control, Any, Requests, Duration::from_secs(2);
+
+    // The schema registry. The leader of `__ouzel_schemas` handles these calls, and that topic needs feature level 13.
+    /// Reads the batches after a position, or the first ones (rule R1).
+    80: ReadSchemas { partition: PartitionId, from: Option<SchemaLogPosition> } -> SchemaLogPart,
+        Control, Any, Coordinators, SCHEMA_CALL_WAIT;
+    /// Waits for records after a position. The response is false if none have arrived for a few seconds.
+    81: AwaitSchemas { from: SchemaLogPosition } -> bool,
+        Control, Any, Parked, LEADER_CALL_WAIT;
+    /// Appends a batch if the log ends at a position. The response says whether it did (rule R2).
+    82: AppendSchemas { end: SchemaLogPosition, batch: BatchBytes } -> bool,
+        Control, Any, Coordinators, SCHEMA_CALL_WAIT;
 }

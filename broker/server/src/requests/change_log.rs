@@ -47,11 +47,16 @@ impl Requester {
         self.write(true, &change);
     }
 
+    /// Logs a change that may or may not have been made.
+    pub fn log_unknown(&self, change: impl Display) {
+        self.write(false, &change);
+    }
+
     /// Logs a change unless it was refused. After a timeout, a change may still be made.
     pub(crate) fn log_outcome(&self, change: impl Display, error: Option<ErrorCode>) {
         match error {
             None => self.log(change),
-            Some(ErrorCode::RequestTimedOut) => self.write(false, &change),
+            Some(ErrorCode::RequestTimedOut) => self.log_unknown(change),
             Some(_) => {}
         }
     }

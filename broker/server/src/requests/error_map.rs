@@ -191,7 +191,9 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
         MetadataError::UnknownTopic { .. } => ErrorCode::UnknownTopicOrPartition,
         MetadataError::UnknownTopicId { .. } => ErrorCode::UnknownTopicId,
-        MetadataError::IllegalTopicName { .. } | MetadataError::InternalTopic { .. } => ErrorCode::InvalidTopic,
+        MetadataError::IllegalTopicName { .. }
+        | MetadataError::InternalTopic { .. }
+        | MetadataError::SchemasTopicNeeded => ErrorCode::InvalidTopic,
         MetadataError::InvalidPartitions { .. } => ErrorCode::InvalidPartitions,
         MetadataError::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor,
         // Kafka treats a change of a read-only key as a bad request rather than a bad value.
@@ -346,6 +348,7 @@ mod tests {
             E::UnknownTopicId { .. } => E::UnknownTopicId { topic_id }, true;
             E::IllegalTopicName { .. } => E::IllegalTopicName { name: name(), detail: String::new() }, false;
             E::InternalTopic { .. } => E::InternalTopic { name: name() }, false;
+            E::SchemasTopicNeeded => E::SchemasTopicNeeded, false;
             E::InvalidPartitions { .. } => E::InvalidPartitions { got: 0, min: 1, max: 2 }, false;
             E::InvalidReplicationFactor { .. } => E::InvalidReplicationFactor { got: 3, nodes: 1 }, false;
             E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0 }, false;

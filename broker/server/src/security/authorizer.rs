@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::access::{Access, Resource, Subject};
 use ouzel_broker_core::limits::ACCESS_NAME_BYTES_MAX;
+use ouzel_broker_core::metadata::internal::SCHEMAS_TOPIC;
 use ouzel_broker_core::{GroupSetting, MetadataImage};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::{
@@ -225,6 +226,13 @@ impl Authorizer {
     }
 
     fn is_permitted(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        // This topic has the schemas of all topics, so an ACL for `*` must not get around one that denies some of them.
+        let reads_all_schemas =
+            operation == Operation::Read && resource.0 == ResourceType::Topic && resource.1 == SCHEMAS_TOPIC;
+        if reads_all_schemas && !self.may_grant() {
+            return false;
+        }
+
         self.has_acl(|access, subject| {
             access.allows(subject, operation, resource) || (self.allows_without_acl() && !access.has_acl_on(resource))
         })

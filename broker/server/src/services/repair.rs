@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::select;
 use ouzel_broker_core::Topic;
-use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_broker_core::metadata::internal::{SCHEMAS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{Extent, RepairRequest};
@@ -218,15 +218,18 @@ impl Repair {
         }
     }
 
-    /// Returns the batch that stands in for records which are given up. It is empty except in the transaction log,
-    /// whose coordinator has to know about the loss (rule X13).
+    /// Returns the batch that stands in for records which are given up. It is empty except in the logs of
+    /// transactions and schemas, whose readers have to know about the loss (rules X13 and R3).
     async fn loss_marker(&self, damaged: DamagedPartition<'_>, from: Offset) -> Bytes {
-        if damaged.topic.name != TRANSACTIONS_TOPIC || from == Offset::ZERO {
-            return Bytes::new();
-        }
-
-        let epoch = self.state.store.epoch_at(damaged.id, Offset(from.0 - 1)).await.ok().flatten();
-        let (_, batch) = loss_batch(from, epoch.unwrap_or_default());
+        let topic = damaged.topic.name.as_str();
+        let epoch = match (topic, from.0.checked_sub(1)) {
+            (TRANSACTIONS_TOPIC | SCHEMAS_TOPIC, Some(previous)) => {
+                self.state.store.epoch_at(damaged.id, Offset(previous)).await.ok().flatten()
+            }
+            (SCHEMAS_TOPIC, None) => None,
+            _ => return Bytes::new(),
+        };
+        let (_, batch) = loss_batch(topic, from, epoch.unwrap_or_default());
         batch.into()
     }
 

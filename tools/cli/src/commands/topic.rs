@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use ouzel_admin::durations::{setting_duration, with_unit};
 use ouzel_admin::retention_check::Scope;
-use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC, is_internal};
 use ouzel_client::{
     Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionDescription, Replicas, TopicChange,
     TopicDescription, TopicState,
@@ -92,7 +92,8 @@ fn check_name(topic: &str) -> Result<()> {
 /// Refuses to delete one of the broker's own topics without `--force`.
 pub(crate) fn check_delete(topic: &str, force: bool) -> Result<()> {
     check_name(topic)?;
-    if is_internal(topic) && !force {
+    // The broker refuses to delete the schemas, and says what to do instead.
+    if is_internal(topic) && topic != SCHEMAS_TOPIC && !force {
         let lost = match topic {
             OFFSETS_TOPIC => "all groups and their offsets",
             TRANSACTIONS_TOPIC => "the state of all transactions",

@@ -23,7 +23,7 @@ pub(super) fn calls() -> ShareCalls {
         state: state(),
         is_closed: false,
     };
-    ((load, store), (OffsetSpec::Latest, DeadLetterBatch(super::store::stored(20))))
+    ((load, store), (OffsetSpec::Latest, BatchBytes(super::store::stored(20))))
 }
 
 pub(super) fn responses() -> ShareResponses {

@@ -2,12 +2,12 @@
 //! that one target covers all their decoders.
 
 use ouzel_protocol::peer::{
-    DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, MarkersRequest, ResolveRequest, StoreShareRequest,
+    BatchBytes, FoundOffset, LoadShareRequest, LoadedShare, MarkersRequest, ResolveRequest, StoreShareRequest,
     TransactionVerification, Verified, VerifyRequest,
 };
 use ouzel_protocol::{OffsetSpec, PartitionId, ProducerIdentity};
 
 pub(crate) type TransactionCalls = ((VerifyRequest, ResolveRequest), (MarkersRequest, ProducerIdentity));
 pub(crate) type TransactionResponses = ((Verified, Option<TransactionVerification>), (Vec<PartitionId>, String));
-pub(crate) type ShareCalls = ((LoadShareRequest, StoreShareRequest), (OffsetSpec, DeadLetterBatch));
+pub(crate) type ShareCalls = ((LoadShareRequest, StoreShareRequest), (OffsetSpec, BatchBytes));
 pub(crate) type ShareResponses = (Option<LoadedShare>, FoundOffset);

@@ -35,13 +35,29 @@ fn create(name: &str, topic_id: u128, partitions: u32) -> Command {
 #[test]
 fn the_names_of_later_internal_topics_are_reserved() {
     let mut image = started(1);
-    let name = "__ouzel_schemas";
+    let name = "__ouzel_later";
     assert!(crate::metadata::internal::is_internal(name));
     // The second command is the one that auto-creation proposes.
     for command in [create(name, 1, 1), Command::create_internal_topic(name, TopicId(1))] {
         assert!(matches!(image.propose(command), Err(MetadataError::IllegalTopicName { .. })));
     }
     commit(&mut image, create("__ouzel", 1, 1));
+}
+
+#[test]
+fn the_topic_of_the_schema_registry_needs_its_feature_level_and_cannot_be_deleted() {
+    let mut image = started(1);
+    let name = crate::metadata::internal::SCHEMAS_TOPIC;
+    let creation = || Command::create_internal_topic(name, TopicId(1));
+    assert!(matches!(image.propose(creation()), Err(MetadataError::LevelTooLow { .. })));
+
+    commit(&mut image, Command::RaiseLevel { level: ouzel_protocol::FeatureLevel::V0_2 });
+    assert!(matches!(image.propose(create(name, 1, 1)), Err(MetadataError::InternalTopic { .. })));
+    commit(&mut image, creation());
+    for deletion in [Command::DeleteTopic { name: name.to_owned() }, Command::DeleteTopicById { topic_id: TopicId(1) }]
+    {
+        assert_eq!(image.propose(deletion), Err(MetadataError::SchemasTopicNeeded));
+    }
 }
 
 #[test]

@@ -9,13 +9,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::join;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::estimate::CopyProgress;
 use ouzel_broker_core::planner::Usage;
 use ouzel_broker_core::unclean_election::{ElectionScope, UncleanElection};
-use ouzel_protocol::peer::MoveEstimate;
+use ouzel_protocol::peer::{MoveEstimate, SchemaLogPart, SchemaLogPosition};
 use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_remote::DescribedBackup;
 use ouzel_runtime::remote_oneshot::Receiver;
@@ -49,6 +50,7 @@ use crate::services::reports::security;
 use crate::services::reports::shard::backlog;
 use crate::services::reports::survey::{Reports, estimate, survey};
 use crate::services::reports::topics::{GetTopicsSnapshot, KeptTopics, TopicsSnapshot};
+use crate::services::schema_log;
 use crate::services::tiers::switch_off;
 use crate::services::transactions::Transactions;
 use crate::shard::calls::{Call, PreparedCall};
@@ -272,6 +274,42 @@ impl ShardHandle {
     pub fn backups(&self, count_max: usize) -> PendingResponse<Result<(Vec<DescribedBackup>, usize), String>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             backups::list(&here.state, count_max).await.map_err(|error| error.message)
+        }))
+    }
+
+    /// Reads the schema registry's log after `from`, from its leader. The result is `None` if there is no log yet.
+    pub fn read_schemas(
+        &self,
+        from: Option<SchemaLogPosition>,
+    ) -> PendingResponse<Result<Option<SchemaLogPart>, (ErrorCode, String)>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            schema_log::read(&here.state, from).await.map_err(|error| (error.code, error.message))
+        }))
+    }
+
+    /// Waits a few seconds for that log to continue after `from`. The result is false if there is nothing to read.
+    pub fn await_schemas(&self, from: Option<SchemaLogPosition>) -> PendingResponse<Result<bool, (ErrorCode, String)>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            schema_log::wait(&here.state, from).await.map_err(|error| (error.code, error.message))
+        }))
+    }
+
+    /// Appends a batch to that log. The result is false if the log no longer ends at `end`. After an error, the batch
+    /// may or may not be in the log.
+    pub fn append_schemas(
+        &self,
+        end: SchemaLogPosition,
+        batch: Vec<u8>,
+    ) -> PendingResponse<Result<bool, (ErrorCode, String)>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            schema_log::append(&here.state, end, batch).await.map_err(|error| (error.code, error.message))
+        }))
+    }
+
+    /// Tells the node how much memory the schema registry takes, so that the caches make room for it.
+    pub fn set_registry_bytes(&self, bytes: usize) -> PendingResponse<()> {
+        self.send(Call::<ShardParts>::in_turn(async move |here| {
+            here.state.memory.node_state.registry_bytes.store(bytes, Ordering::Relaxed);
         }))
     }
 

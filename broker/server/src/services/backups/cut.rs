@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{CutId, CutRequest, PartitionCut};
@@ -26,8 +26,8 @@ use crate::shard::metadata_changes::refresh;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// The topic of Confluent's schema registry.
-const SCHEMAS_TOPIC: &str = "_schemas";
+/// The topic of Confluent's schema registry, and of Karapace.
+const OTHER_SCHEMAS_TOPIC: &str = "_schemas";
 /// The longest wait for this node to apply the committed metadata.
 const APPLY_WAIT: Duration = Duration::from_secs(3);
 
@@ -68,7 +68,7 @@ impl Stage {
             TRANSACTIONS_TOPIC => None,
             OFFSETS_TOPIC if Mutation::GroupsCutLast.is_active() => Some(Self::Schemas),
             OFFSETS_TOPIC => Some(Self::Groups),
-            SCHEMAS_TOPIC => Some(Self::Schemas),
+            SCHEMAS_TOPIC | OTHER_SCHEMAS_TOPIC => Some(Self::Schemas),
             _ => Some(Self::Records),
         }
     }
@@ -102,9 +102,10 @@ pub(super) async fn take(state: &ShardState, term: Option<u64>, mode: Mode) -> R
         return Err(RoundError::NotHeld { partition: name_of(&before, coordinator), code });
     }
 
-    // If one of these topics is new, its coordinators did not pause their commits, or its groups were not cut.
+    // If one of these topics is new, its coordinators did not pause their commits, or its groups or schemas were not
+    // cut.
     let after = current_image(state, term).await?;
-    for name in [TRANSACTIONS_TOPIC, OFFSETS_TOPIC] {
+    for name in [TRANSACTIONS_TOPIC, OFFSETS_TOPIC, SCHEMAS_TOPIC] {
         let ids = partition_ids(&before, name);
         if ids != partition_ids(&cut.image, name) || ids != partition_ids(&after, name) {
             return Err(RoundError::Changed(format!("the topic {name}")));

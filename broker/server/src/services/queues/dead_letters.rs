@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_groups::queue::SharePartition;
 use ouzel_protocol::batch::parse_header;
-use ouzel_protocol::peer::{Caller, DeadLetterBatch};
+use ouzel_protocol::peer::{BatchBytes, Caller};
 use ouzel_protocol::{Codec, ErrorCode, IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::{pace, timeout_at};
 use ouzel_storage::CodecRunner;
@@ -150,7 +150,7 @@ impl Queues {
 }
 
 /// Compresses the letters with the codec of their records, or returns them unchanged if that fails.
-async fn compressed(state: &ShardState, batch: DeadLetterBatch, codec: Codec) -> DeadLetterBatch {
+async fn compressed(state: &ShardState, batch: BatchBytes, codec: Codec) -> BatchBytes {
     if codec == Codec::None {
         return batch;
     }
@@ -164,7 +164,7 @@ async fn compressed(state: &ShardState, batch: DeadLetterBatch, codec: Codec) ->
             workspace.compress(unpacked, (codec, None), plain.len()).await
         }
     });
-    DeadLetterBatch(made.await.unwrap_or(plain).into())
+    BatchBytes(made.await.unwrap_or(plain).into())
 }
 
 /// Copies records into as many of the letters as one read covers, and returns those letters together with the codec of

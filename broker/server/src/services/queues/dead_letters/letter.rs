@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ouzel_groups::queue::DeadRange;
 use ouzel_protocol::batch::BATCH_HEADER_BYTES;
-use ouzel_protocol::peer::DeadLetterBatch;
+use ouzel_protocol::peer::BatchBytes;
 use ouzel_protocol::share::DeadCause;
 use ouzel_protocol::{BatchBuilder, BatchError, BatchHeader, Codec, Dialect, Header, Offset, PartitionIndex, Record};
 use ouzel_storage::Workspace;
@@ -81,7 +81,7 @@ impl Origin<'_> {
         letters: Vec<Letter>,
         bytes_max: usize,
         now_ms: i64,
-    ) -> Option<(DeadLetterBatch, Vec<Offset>)> {
+    ) -> Option<(BatchBytes, Vec<Offset>)> {
         let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
         let mut offsets = Vec::new();
         for mut letter in letters {
@@ -107,7 +107,7 @@ impl Origin<'_> {
             );
             offsets.push(letter.offset);
         }
-        builder.build().ok().map(|batch| (DeadLetterBatch(batch), offsets))
+        builder.build().ok().map(|batch| (BatchBytes(batch), offsets))
     }
 
     fn headers(&self, letter: &Letter) -> [(&'static str, String); 6] {
@@ -165,7 +165,7 @@ mod tests {
         let copy = |bytes| RecordCopy { value: Some(vec![0; bytes]), bytes, ..RecordCopy::default() };
         let letters = sized.map(|(letter, bytes)| Letter { copy: copy(bytes), ..letter }).collect();
         let origin = Origin { group: "workers", topic: "jobs", partition: PartitionIndex(2) };
-        let Some((DeadLetterBatch(batch), offsets)) = origin.pack(letters, bytes_max, 1) else { return Vec::new() };
+        let Some((BatchBytes(batch), offsets)) = origin.pack(letters, bytes_max, 1) else { return Vec::new() };
 
         let decoded = DecodedBatch::decode(&batch, &DecodeLimits::default()).unwrap();
         assert!(batch.len() <= bytes_max && offsets.len() == decoded.records().count());
