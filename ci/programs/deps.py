@@ -24,17 +24,19 @@ ALLOWED = {
     "ouzel-transactions": "ouzel-protocol ouzel-broker-core",
     "ouzel-remote": "ouzel-protocol ouzel-security ouzel-broker-core",
     "ouzel-bucket": "ouzel-protocol ouzel-remote",
+    "ouzel-schemas": "ouzel-protocol",
     "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups "
     "ouzel-transactions ouzel-remote",
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
-    "ouzel-client ouzel-admin-api",
+    "ouzel-client ouzel-admin-api ouzel-schemas",
     "ouzel-client": "ouzel-protocol",
     "ouzel-admin-api": "ouzel-client ouzel-protocol",
     "ouzel-toolkit": "ouzel-client ouzel-protocol",
     "ouzel-migration": "ouzel-client ouzel-protocol ouzel-toolkit",
     "ouzel-bench": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-admin-api",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
-    "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket",
+    "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket "
+    "ouzel-schemas",
     "ouzel-next": "ouzel ouzel-protocol",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-remote",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "

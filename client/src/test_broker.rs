@@ -39,6 +39,7 @@ pub struct TestBroker {
     native: String,
     kafka: String,
     admin: String,
+    schema_registry_url: String,
 }
 
 /// Settings for a [`TestBroker`].
@@ -93,7 +94,7 @@ impl TestBrokerConfig {
             }
         }
         command.args(["serve", "--stop-with-stdin", "--log-level", "warn", "--data-dir"]).arg(directory.join("data"));
-        for listener in ["--native", "--kafka", "--admin"] {
+        for listener in ["--native", "--kafka", "--admin", "--http"] {
             command.args([listener, "127.0.0.1:0"]);
         }
         for (key, value) in SMALL {
@@ -148,8 +149,10 @@ impl TestBroker {
         // An open pipe lets the broker print further lines.
         process.child.stdout = Some(stdout);
         let address = |prefix| ready.split_whitespace().find_map(|word| word.strip_prefix(prefix)).map(str::to_owned);
-        match ["native=", "kafka=", "admin="].map(address) {
-            [Some(native), Some(kafka), Some(admin)] => Ok(TestBroker { process, native, kafka, admin }),
+        match ["native=", "kafka=", "admin=", "http="].map(address) {
+            [Some(native), Some(kafka), Some(admin), Some(http)] => {
+                Ok(TestBroker { process, native, kafka, admin, schema_registry_url: format!("http://{http}") })
+            }
             _ => Err(process.failure("did not start")),
         }
     }
@@ -181,6 +184,12 @@ impl TestBroker {
     #[must_use]
     pub fn admin_address(&self) -> &str {
         &self.admin
+    }
+
+    /// Returns the URL of the broker's schema registry, as `http://HOST:PORT`.
+    #[must_use]
+    pub fn schema_registry_url(&self) -> &str {
+        &self.schema_registry_url
     }
 
     /// Returns the warnings and errors that the broker has logged.

@@ -1,8 +1,8 @@
 //! The client for a broker's admin port, on tokio. It keeps one connection open, and limits how long a response may
 //! take and how large it may be.
 //!
-//! If it has several addresses, it uses one until that fails. It then retries a read at the next address, but it never
-//! retries a change, because that may already have been applied.
+//! If it has several addresses, it uses one until that fails. It then retries a read at the next address, but not a
+//! change, which may already have been applied, unless the caller says that it is idempotent.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
 use ouzel_client::wire::Stream;
 use ouzel_client::{ClientSecurity, Login, Secret};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -53,6 +53,9 @@ pub enum HttpError {
     /// The broker rejected the request, or the server is not a broker. `reason` comes from the response.
     #[error("{reason} ({status} from {address}{path})")]
     Refused { address: String, path: String, status: StatusCode, reason: String },
+    /// The schema registry rejected the request. `code` is the `error_code` of Confluent's API.
+    #[error("{message} (error {code})")]
+    Registry { status: StatusCode, code: u32, message: String },
     /// The node does not match [`Http::for_cluster`] or [`Http::for_node`], and has ignored the request.
     #[error("the admin port at {address} belongs to a different {}", if *.is_for_node { "node" } else { "cluster" })]
     Misdirected { address: String, is_for_node: bool },
@@ -72,8 +75,11 @@ impl HttpError {
 
     /// Returns whether the node may be down, starting or stopping.
     fn is_outage(&self) -> bool {
-        self.is_unreachable()
-            || matches!(self, Self::Tls { .. } | Self::Refused { status: StatusCode::SERVICE_UNAVAILABLE, .. })
+        match self {
+            Self::Refused { status, .. } | Self::Registry { status, .. } => *status == StatusCode::SERVICE_UNAVAILABLE,
+            Self::Tls { .. } => true,
+            _ => self.is_unreachable(),
+        }
     }
 }
 
@@ -105,6 +111,13 @@ struct Connection {
     /// The `Host` header. It contains the IP address instead of the host name, because the admin server rejects names
     /// that it does not know.
     host: HeaderValue,
+}
+
+/// The body of an error from the schema registry, which has Confluent's format instead of an [`ErrorBody`].
+#[derive(Deserialize)]
+struct RegistryErrorBody {
+    error_code: u32,
+    message: String,
 }
 
 impl Http {
@@ -156,28 +169,38 @@ impl Http {
 
     /// Returns the response body for `path`. After an error, the next call opens a new connection.
     pub async fn get(&mut self, path: &str) -> Result<Bytes, HttpError> {
+        self.send_idempotent(Method::GET, path, Bytes::new()).await
+    }
+
+    /// Sends a request that does no harm if it arrives twice, so it can reuse the connection and fail over.
+    pub async fn send_idempotent(&mut self, method: Method, path: &str, json: Bytes) -> Result<Bytes, HttpError> {
         if self.connection.is_none() {
             self.choose_address().await?;
         }
 
-        let mut outcome = self.send(path, None).await;
+        let mut outcome = self.send(method.clone(), path, json.clone()).await;
         for _ in 0..self.spares.len() {
             if !outcome.as_ref().is_err_and(HttpError::is_outage) || !self.choose_address().await? {
                 break;
             }
-            outcome = self.send(path, None).await;
+            outcome = self.send(method.clone(), path, json.clone()).await;
         }
         outcome
     }
 
     /// Posts JSON to `path` at one address, and returns the response body.
     pub async fn post(&mut self, path: &str, request: &impl Serialize) -> Result<Bytes, HttpError> {
+        let json = serde_json::to_vec(request).expect("all keys are strings");
+        self.send_change(Method::POST, path, json.into()).await
+    }
+
+    /// Sends a request at most once, and returns the response body.
+    pub async fn send_change(&mut self, method: Method, path: &str, json: Bytes) -> Result<Bytes, HttpError> {
         // A request that fails on a reused connection is resent, which is not safe for a change.
         self.connection = None;
         self.choose_address().await?;
 
-        let json = serde_json::to_vec(request).expect("all keys are strings");
-        self.send(path, Some(json.into())).await.map_err(|error| match error {
+        self.send(method, path, json).await.map_err(|error| match error {
             HttpError::Timeout { .. } | HttpError::Broken { .. } => HttpError::Unconfirmed { source: Box::new(error) },
             other => other,
         })
@@ -206,7 +229,7 @@ impl Http {
         loop {
             if let Some(address) = untried.next() {
                 let mut port = self.at(address).with_security(&without_login);
-                probes.spawn(async move { (port.send("/ready", None).await, port.address) });
+                probes.spawn(async move { (port.send(Method::GET, "/ready", Bytes::new()).await, port.address) });
             }
 
             let Ok(ended) = tokio::time::timeout(NEXT_ADDRESS_AFTER, probes.join_next()).await else { continue };
@@ -220,11 +243,10 @@ impl Http {
     }
 
     /// Sends a request, trying each of the login's secrets until the broker accepts one.
-    async fn send(&mut self, path: &str, json: Option<Bytes>) -> Result<Bytes, HttpError> {
-        let mut request = Request::new(Full::default());
-        if let Some(json) = json {
-            *request.method_mut() = Method::POST;
-            *request.body_mut() = Full::new(json);
+    async fn send(&mut self, method: Method, path: &str, json: Bytes) -> Result<Bytes, HttpError> {
+        let mut request = Request::new(Full::new(json));
+        *request.method_mut() = method;
+        if !request.method().is_safe() {
             request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
             request.headers_mut().insert("x-ouzel-console", HeaderValue::from_static("1"));
         }
@@ -253,7 +275,7 @@ impl Http {
         // After a timeout, the late response may still arrive and would be taken for the next one. So a connection is
         // kept only if its request succeeds.
         let mut kept = self.connection.take();
-        let is_change = *request.method() == Method::POST;
+        let is_change = !request.method().is_safe();
         let within = Duration::from_millis(if is_change { CHANGE_RESPONSE_MS_MAX } else { RESPONSE_MS_MAX });
         let response = tokio::time::timeout(within, self.respond(&mut kept, request)).await;
         let (status, body) =
@@ -324,6 +346,12 @@ impl Http {
     }
 
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
+        if status != StatusCode::UNAUTHORIZED
+            && let Ok(RegistryErrorBody { error_code, message }) = serde_json::from_slice(body)
+        {
+            return HttpError::Registry { status, code: error_code, message };
+        }
+
         let message = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
         let reason = match (status, self.login(), message) {
             (StatusCode::MISDIRECTED_REQUEST, _, _) => {
@@ -427,6 +455,14 @@ mod tests {
         let mut http = Http::new(&format!("{},{}", server_with(HI, "").await, server(HI).await));
         let outcome = http.post("/change", &1).await;
         assert!(matches!(outcome, Err(HttpError::Unconfirmed { .. })), "{outcome:?}");
+    }
+
+    #[tokio::test]
+    async fn an_error_of_the_schema_registry_keeps_its_code_and_message() {
+        let response = "HTTP/1.1 404 No\r\nContent-Length: 35\r\n\r\n{\"error_code\":40401,\"message\":\"no\"}";
+        let mut http = Http::new(&server(response).await);
+        let error = http.send_change(Method::DELETE, "/subjects/s", Bytes::new()).await.expect_err("rejected");
+        assert!(matches!(&error, HttpError::Registry { code: 40401, message, .. } if message == "no"), "{error}");
     }
 
     #[tokio::test]

@@ -106,6 +106,8 @@ pub struct Addresses {
     pub kafka: Option<String>,
     pub native: String,
     pub admin: Option<String>,
+    /// The listener for applications, which serves the schema registry.
+    pub http: Option<String>,
     pub shards: Vec<String>,
 }
 

@@ -65,6 +65,7 @@ open_enums! {
         Native = "native",
         Admin = "admin",
         Peer = "peer",
+        Http = "http",
     }
 
     /// How a node treats clients that don't have TLS, credentials or a permission.

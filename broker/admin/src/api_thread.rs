@@ -1,5 +1,6 @@
 //! The thread that runs the handlers under `/api`. Clients decide how much work those do, for example when they search
-//! records, so they run apart from the thread that serves the connections, `/health`, `/ready` and `/metrics`.
+//! records, so they run apart from the thread that serves the connections, `/health`, `/ready` and `/metrics`. The
+//! `http` listener has another such thread, for both its connections and its handlers.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -20,12 +21,11 @@ pub(super) struct ApiThread {
 }
 
 impl ApiThread {
-    pub(super) fn start() -> io::Result<Self> {
+    pub(super) fn start(name: &str) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (end, ended) = oneshot::channel();
-        let thread =
-            std::thread::Builder::new().name("admin-api".to_owned()).spawn(move || _ = runtime.block_on(ended))?;
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || _ = runtime.block_on(ended))?;
         Ok(Self { runtime: handle, running: Some((end, thread)) })
     }
 }
@@ -35,7 +35,7 @@ impl Drop for ApiThread {
         let Some((end, thread)) = self.running.take() else { return };
         drop(end);
         if thread.join().is_err() {
-            tracing::error!("the HTTP API thread panicked");
+            tracing::error!("an HTTP thread panicked");
         }
     }
 }
@@ -63,7 +63,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_handler_does_not_run_on_the_thread_of_its_connection() {
-        let thread = ApiThread::start().unwrap();
+        let thread = ApiThread::start("admin-api").unwrap();
         let name = get(async || std::thread::current().name().unwrap().to_owned());
         let router: Router =
             Router::new().route("/", name).route_layer(from_fn_with_state(thread.runtime.clone(), run));

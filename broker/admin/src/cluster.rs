@@ -103,6 +103,7 @@ fn own(admin: &Admin, mut node: api::Node, responses: &[SnapshotResult]) -> api:
         kafka: bound.kafka.map(|address| address.to_string()),
         native: bound.native.to_string(),
         admin: bound.admin.map(|address| address.to_string()),
+        http: bound.http.map(|address| address.to_string()),
         shards: bound.shards.iter().map(ToString::to_string).collect(),
     };
 

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::Router;
 use axum::extract::{FromRequestParts, Request, State};
@@ -22,7 +23,7 @@ use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_security::server::login::Identity;
 
 use super::Admin;
-use super::logins::{Origin, unauthorized, user_agent};
+use super::logins::{Origin, Port, unauthorized, user_agent};
 use super::openapi::{Documented, DocumentedHandler, Endpoint};
 use super::responses::{HttpError, PathParams};
 
@@ -83,6 +84,16 @@ impl Routes {
     }
 }
 
+/// Puts the gate in front of a whole router, whose handlers check the permissions themselves.
+pub(super) fn require_login(router: Router<Arc<Admin>>, admin: &Arc<Admin>) -> Router<Arc<Admin>> {
+    router.layer(from_fn_with_state((Arc::clone(admin), RequiredPermission::InBody), pass))
+}
+
+/// The start and the result of the last attempt to catch up for the `http` listener. That listener has far more
+/// concurrent requests than a shard's queue holds, so they share these calls.
+#[derive(Debug, Default)]
+pub(super) struct LastCatchUp(tokio::sync::Mutex<Option<(Instant, bool)>>);
+
 /// The client of a request that has passed the gate.
 #[derive(Clone, Debug)]
 pub(super) struct HttpClient {
@@ -126,8 +137,13 @@ async fn pass(State((admin, need)): State<(Arc<Admin>, RequiredPermission)>, req
     let client = match admit(&admin, need, &parts).await {
         Ok(Some(client)) => client,
         Ok(None) => {
-            let why = "send a user name and password with HTTP Basic, or log in to the console; `ouzel profile export` \
-                 prints the admin user's initial password";
+            let why = match origin(&parts).port {
+                Port::Admin => {
+                    "send a user name and password with HTTP Basic, or log in to the console; `ouzel profile export` \
+                     prints the admin user's initial password"
+                }
+                Port::Http => "send a user name and password with HTTP Basic, a bearer token, or a client certificate",
+            };
             return unauthorized(&parts.headers, "this broker requires authentication", why);
         }
         Err(refusal) => return refusal.into_response(),
@@ -139,10 +155,14 @@ async fn pass(State((admin, need)): State<(Arc<Admin>, RequiredPermission)>, req
     next.run(Request::from_parts(parts, body)).await
 }
 
+fn origin(parts: &Parts) -> Origin {
+    *parts.extensions.get().expect("the server adds the origin to each request")
+}
+
 /// Returns the client with the ACLs that apply to this request; `None` if it must authenticate first.
 async fn admit(admin: &Admin, need: RequiredPermission, parts: &Parts) -> Result<Option<HttpClient>, HttpError> {
     let security = admin.broker.security();
-    let Origin { address, has_tls } = *parts.extensions.get().expect("the server adds the origin to each request");
+    let Origin { address, has_tls, port } = origin(parts);
     let identity = parts.extensions.get::<Identity>().cloned();
     let is_stranger = || identity.is_none() && security.mode() == SecurityMode::Enforcing;
     if security.mode() != SecurityMode::Open {
@@ -150,7 +170,7 @@ async fn admit(admin: &Admin, need: RequiredPermission, parts: &Parts) -> Result
             return Err(HttpError::unavailable("the broker is starting", "it has not loaded its users and ACLs yet"));
         }
         if !parts.method.is_safe() && need != RequiredPermission::Session && !is_stranger() {
-            catch_up(admin).await?;
+            catch_up(admin, port).await?;
         }
     }
     if is_stranger() {
@@ -168,12 +188,36 @@ async fn admit(admin: &Admin, need: RequiredPermission, parts: &Parts) -> Result
 }
 
 /// Waits for the newest users and ACLs, so that a node which is cut off makes no change for a deleted user.
-async fn catch_up(admin: &Admin) -> Result<(), HttpError> {
-    if admin.calls().one_slow(ShardIndex(0), ShardHandle::catch_up).await == Ok(true) {
+async fn catch_up(admin: &Admin, port: Port) -> Result<(), HttpError> {
+    let has_caught_up = match port {
+        Port::Admin => call_catch_up(admin).await,
+        Port::Http => share_catch_up(admin).await,
+    };
+    if has_caught_up {
         return Ok(());
     }
     let why = "this node cannot confirm its users and ACLs with a majority of the nodes; start the nodes that are down";
     Err(HttpError::unavailable("nothing was changed", why))
+}
+
+/// Returns the result of a call that has started after this request arrived, and only makes one if there is none.
+async fn share_catch_up(admin: &Admin) -> bool {
+    let arrived = Instant::now();
+    let mut last = admin.last_catch_up.0.lock().await;
+    if let Some((started, has_caught_up)) = *last
+        && started > arrived
+    {
+        return has_caught_up;
+    }
+
+    let started = Instant::now();
+    let has_caught_up = call_catch_up(admin).await;
+    *last = Some((started, has_caught_up));
+    has_caught_up
+}
+
+async fn call_catch_up(admin: &Admin) -> bool {
+    admin.calls().one_slow(ShardIndex(0), ShardHandle::catch_up).await == Ok(true)
 }
 
 async fn authorize(authorizer: &Authorizer, need: RequiredPermission, parts: &mut Parts) -> Result<(), HttpError> {

@@ -9,6 +9,9 @@
 //!   other routes accept any name.
 //! - Changes: the request has a header that no form can send, and a content type that no form has. Before a browser
 //!   sends such a request from a page of another site, it asks the server for permission. This server never gives it.
+//!
+//! The `http` listener checks `Origin` in the same way. Applications reach it under names that the node doesn't know,
+//! such as that of a container, so it accepts every `Host` that another site cannot own.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -28,6 +31,9 @@ const CONSOLE: HeaderName = HeaderName::from_static("x-ouzel-console");
 
 /// The header in which browsers say whether a request is from a page of the same site. Other clients do not send it.
 pub(super) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// Top-level domains under which nobody can register a public name.
+const PRIVATE_DOMAINS: [&str; 4] = ["svc", "local", "localhost", "internal"];
 
 /// Logs a warning if other machines can reach the admin server.
 pub(super) fn warn_of_others(listens: SocketAddr) {
@@ -94,6 +100,24 @@ pub(super) async fn intended_recipient(
     Ok(next.run(request).await)
 }
 
+/// Returns the names of this node that the settings give to the `http` listener.
+pub(super) fn names_for_applications(admin: &Admin) -> Vec<String> {
+    let configured = admin.settings.iter().find(|setting| setting.key == "http").map(|setting| name(&setting.value));
+    let advertised = admin.broker.addresses().listeners.iter().filter_map(|listener| listener.endpoint.host.as_deref());
+    configured.into_iter().chain(advertised).map(str::to_owned).chain(admin.host_names.iter().cloned()).collect()
+}
+
+/// Rejects requests to the `http` listener from pages of other sites. DNS rebinding cannot work over TLS, because the
+/// browser would not accept our certificate for the other site's name.
+pub(super) fn check_application(headers: &HeaderMap, has_tls: bool, names: &[String]) -> Result<(), HttpError> {
+    let host = text(headers, &header::HOST).unwrap_or_default();
+    let name = name(host);
+    if !(has_tls || is_address(name) || is_private(name) || names.iter().any(|known| is_same_name(known, name))) {
+        return Err(unknown_host(host));
+    }
+    check_site(headers)
+}
+
 fn check_site(headers: &HeaderMap) -> Result<(), HttpError> {
     let host = text(headers, &header::HOST).unwrap_or_default();
     let origin = headers.get(header::ORIGIN).map(|_| text(headers, &header::ORIGIN).unwrap_or_default());
@@ -110,11 +134,9 @@ fn check_site(headers: &HeaderMap) -> Result<(), HttpError> {
 
 fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), HttpError> {
     let host = text(headers, &header::HOST).unwrap_or_default();
-    let is_host = |known: &&str| known.trim_end_matches('.').eq_ignore_ascii_case(name(host).trim_end_matches('.'));
+    let is_host = |known: &&str| is_same_name(known, name(host));
     if !(is_address(name(host)) || names.iter().chain(&["localhost"]).any(is_host)) {
-        let why = "if this host name is yours, add it to the `admin.hosts` setting; otherwise use an IP address or \
-             localhost (this check prevents DNS rebinding attacks)";
-        return Err(forbidden(format!("the API is not available under the host name {host}"), why));
+        return Err(unknown_host(host));
     }
     check_site(headers)?;
     if method.is_safe() {
@@ -128,6 +150,12 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Htt
         return Err(forbidden("requests that make changes require two headers", why));
     }
     Ok(())
+}
+
+fn unknown_host(host: &str) -> HttpError {
+    let why = "if this host name is yours, add it to the `admin.hosts` setting; otherwise use an IP address or \
+         localhost (this check prevents DNS rebinding attacks)";
+    forbidden(format!("the API is not available under the host name {host}"), why)
 }
 
 fn forbidden(what: impl Into<String>, why: impl Into<String>) -> HttpError {
@@ -151,6 +179,16 @@ fn name(host: &str) -> &str {
         }
         _ => host,
     }
+}
+
+fn is_same_name(one: &str, other: &str) -> bool {
+    one.trim_end_matches('.').eq_ignore_ascii_case(other.trim_end_matches('.'))
+}
+
+/// Returns whether a name only exists inside a network, because it has a single label or a private domain.
+fn is_private(name: &str) -> bool {
+    let domain = name.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+    !name.contains('.') || PRIVATE_DOMAINS.iter().any(|private| private.eq_ignore_ascii_case(domain))
 }
 
 fn is_address(name: &str) -> bool {
@@ -184,6 +222,37 @@ mod tests {
             assert!(!is_allowed(&Method::GET, &[("host", host)]), "{host}");
         }
         assert!(!is_allowed(&Method::GET, &[]));
+    }
+
+    #[test]
+    fn applications_may_use_any_host_name_that_another_site_cannot_own() {
+        let is_allowed = |host: &str, has_tls| {
+            let headers = HeaderMap::from_iter([(header::HOST, host.parse().expect("a legal header"))]);
+            check_application(&headers, has_tls, &["registry.example".to_owned()]).is_ok()
+        };
+        for host in [
+            "10.1.2.3:8081",
+            "[::1]:8081",
+            "localhost",
+            "schema-registry:8081",
+            "ouzel.kafka.svc:8081",
+            "ouzel.kafka.svc.cluster.local.:8081",
+            "app.localhost",
+            "host.docker.INTERNAL",
+            "Registry.example.:80",
+        ] {
+            assert!(is_allowed(host, false), "{host}");
+        }
+        for host in ["evil.example:8081", "ouzel.svc.evil.example", "evil.notlocal", "127.0.0.1.evil.example", "ai."] {
+            assert!(!is_allowed(host, false) && is_allowed(host, true), "{host}");
+        }
+    }
+
+    #[test]
+    fn tls_does_not_admit_pages_of_other_sites_to_the_listener_for_applications() {
+        let headers = [(header::HOST, "localhost"), (header::ORIGIN, "https://evil.example")];
+        let headers = HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().expect("a legal header"))));
+        assert!(check_application(&headers, true, &[]).is_err());
     }
 
     #[test]

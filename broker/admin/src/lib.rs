@@ -2,8 +2,11 @@
 //!
 //! It has its own port, threads and tokio runtime, so it cannot hold up a shard. It reaches the shards of its node
 //! through a [`BrokerHandle`] and only waits for them for a limited time (`shards.rs`). It reaches other nodes through
-//! those shards, or as an ordinary client (`remote.rs`). Records with schemas are decoded in a child process
-//! (`schemas.rs`).
+//! those shards, or as an ordinary client (`remote.rs`). It also runs the schema registry (`registry.rs`),
+//! and leaves all parsing of schemas and their records to child processes.
+//!
+//! The same server runs the `http` listener for applications on a further thread, if the node has that listener
+//! (`applications.rs`).
 //!
 //! The server starts listening before recovery begins, so that monitoring sees a starting broker rather than a missing
 //! one, and it stops after the shards. To add an endpoint, add a row with its permission to `routes.rs`.
@@ -11,6 +14,7 @@
 
 mod access;
 mod api_thread;
+mod applications;
 mod backups;
 mod bucket;
 mod changes;
@@ -44,12 +48,12 @@ mod queues;
 mod quotas;
 mod records;
 mod redrive;
+mod registry;
 mod remote;
 mod replica_sets;
 mod responses;
 pub mod retention_check;
 mod routes;
-mod schemas;
 mod security;
 mod server;
 mod session;
@@ -61,21 +65,19 @@ mod usage;
 mod verifications;
 
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use ouzel_broker::admin::BrokerHandle;
-use ouzel_broker::{BrokerConfig, ShownSetting};
+use ouzel_broker::{BrokerConfig, HttpSockets, ShownSetting};
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
 pub use fetch::fetch_url;
 pub use presets::preset;
 pub use remote::token_security;
-pub use schemas::{DecodedPayload, Registry as SchemaRegistry, SCHEMA_DECODER_COMMAND, run_schema_decoder};
 pub use security::PROBE_CLIENT_NAME;
 use shards::ShardCalls;
 pub use transactions::{UNFINISHED_PHASES, is_unfinished};
@@ -85,6 +87,9 @@ pub use transactions::{UNFINISHED_PHASES, is_unfinished};
 struct Admin {
     broker: BrokerHandle,
     api_runtime: tokio::runtime::Handle,
+    /// The runtime of the `http` listener's thread, which only exists if that listener does.
+    http_runtime: Option<tokio::runtime::Handle>,
+    last_catch_up: gate::LastCatchUp,
     node: NodeId,
     logins: Arc<logins::Logins>,
     /// The names of this host in the settings `admin.hosts` and `tls.names`.
@@ -96,7 +101,11 @@ struct Admin {
     settings: Vec<ShownSetting>,
     history: history::History,
     lag_history: lag_history::LagHistory,
-    registry: Option<schemas::Registry>,
+    registry: registry::Registry,
+    /// The setting `schema.registry.url`.
+    external_registry: Option<String>,
+    /// Decodes records for the console.
+    decoder: ouzel_schemas::Decoder,
     bucket: Option<bucket::Location>,
     backups: backups::Requests,
 }
@@ -107,14 +116,21 @@ impl Admin {
         ShardCalls::new(self.broker.shards())
     }
 
-    async fn end_idle_decoder(self: Arc<Self>) {
-        if let Some(registry) = &self.registry {
-            registry.end_idle_decoder().await;
+    /// Ends the child processes whenever they have been idle for a while. Never returns.
+    async fn end_idle_workers(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(limits::WORKER_IDLE_MS)).await;
+            self.decoder.end_if_idle().await;
+            self.registry.end_idle_worker().await;
         }
+    }
+
+    async fn follow_schemas(self: Arc<Self>) {
+        self.registry.log.follow(self.http_runtime.is_some()).await;
     }
 }
 
-/// The thread of the admin server. Dropping it ends the thread.
+/// The threads of the admin server. Dropping it ends them.
 #[derive(Debug)]
 pub struct AdminServer {
     /// Ends the thread when it is dropped.
@@ -123,20 +139,20 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Starts the thread and handles requests on `listeners`, while the broker still starts. Pass this function to
+    /// Starts the threads and handles requests on `sockets`, while the broker still starts. Pass this function to
     /// [`ouzel_broker::serve`] or [`ouzel_broker::Broker::start`].
-    pub fn start(listeners: Vec<TcpListener>, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
-        listeners.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
+    pub fn start(sockets: HttpSockets, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let listeners = {
-            let _within = runtime.enter();
-            listeners.into_iter().map(tokio::net::TcpListener::from_std).collect::<io::Result<Vec<_>>>()?
-        };
-        let api_thread = api_thread::ApiThread::start()?;
+        let listeners = server::adopt(sockets.admin, runtime.handle())?;
+        let api_thread = api_thread::ApiThread::start("admin-api")?;
+        let http_thread = (!sockets.http.is_empty()).then(|| api_thread::ApiThread::start("http")).transpose()?;
         let admin = Arc::new(Admin {
             api_runtime: api_thread.runtime.clone(),
+            http_runtime: http_thread.as_ref().map(|thread| thread.runtime.clone()),
+            last_catch_up: gate::LastCatchUp::default(),
             logins: Arc::new(logins::Logins::new(Arc::clone(broker.security()))),
             host_names: config.admin_hosts.iter().chain(&config.security.names).cloned().collect(),
+            registry: registry::Registry::new(broker.clone(), config.memory_bytes_max),
             broker,
             node: config.node,
             started: SystemTime::now(),
@@ -145,16 +161,26 @@ impl AdminServer {
             settings: config.settings.clone(),
             history: history::History::default(),
             lag_history: lag_history::LagHistory::default(),
-            registry: config.schema_registry.as_deref().map(schemas::Registry::new),
+            external_registry: config.schema_registry.clone(),
+            decoder: ouzel_schemas::Decoder::default(),
             bucket: bucket::Location::of(config),
             backups: backups::Requests::default(),
         });
+        let budget = server::Budget::new(config.memory_bytes_max);
+        if let Some(http_runtime) = &admin.http_runtime {
+            let listeners = server::adopt(sockets.http, http_runtime)?;
+            http_runtime.spawn(server::serve_http(listeners, Arc::clone(&admin), Arc::clone(&budget)));
+        }
         let (end, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
             runtime.spawn(history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(lag_history::record(Arc::clone(&admin)));
-            api_thread.runtime.spawn(Arc::clone(&admin).end_idle_decoder());
-            runtime.block_on(server::serve(listeners, admin, ended));
+            api_thread.runtime.spawn(Arc::clone(&admin).end_idle_workers());
+            admin.http_runtime.as_ref().unwrap_or(&admin.api_runtime).spawn(Arc::clone(&admin).follow_schemas());
+            runtime.spawn(server::serve_admin(listeners, admin, budget));
+            let _ = runtime.block_on(ended);
+            drop(runtime);
+            drop(http_thread);
             drop(api_thread);
         })?;
         Ok(Self { end: Some(end), thread: Some(thread) })

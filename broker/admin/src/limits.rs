@@ -15,9 +15,23 @@ pub(crate) const ADMIN_REQUEST_MS_MAX: u64 = 10_000;
 pub(crate) const ADMIN_HEADER_MS_MAX: u64 = 5_000;
 /// Largest header of a request to the admin server.
 pub(crate) const ADMIN_HEADER_BYTES_MAX: usize = 16 * 1024;
-/// Time after which a connection of the admin server accepts no further request. It ends once the current one is
-/// finished.
+/// Age after which a connection of the admin server is closed with its next response.
 pub(crate) const ADMIN_CONNECTION_MS_MAX: u64 = 600_000;
+/// Time after which the `http` listener gives up a request.
+pub(crate) const HTTP_REQUEST_MS_MAX: u64 = 30_000;
+/// Time that it waits for the next request on a connection. Clients and load balancers reuse one for up to a minute.
+pub(crate) const HTTP_IDLE_MS_MAX: u64 = 75_000;
+/// Largest body of a request to that listener, or to the registry on the admin port.
+pub(crate) const HTTP_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Largest such body, and largest response of that listener, whose memory is not taken from the budget.
+pub(crate) const HTTP_UNCOUNTED_BYTES_MAX: usize = 16 * 1024;
+/// That budget is the node's memory divided by this, plus a reserve of the same size.
+pub(crate) const HTTP_BUDGET_DIVISOR: u64 = 64;
+pub(crate) const HTTP_BUDGET_BYTES_MIN: u64 = 8 * 1024 * 1024;
+/// Largest response to a change that is sent even if the budget is used up. It fits the versions of a deleted subject.
+pub(crate) const HTTP_CHANGE_RESPONSE_BYTES_MAX: usize = 128 * 1024;
+/// Interval at which a process that parses schemas is ended if it has not been used since the last time.
+pub(crate) const WORKER_IDLE_MS: u64 = 60_000;
 /// Topics with metric series of their own. The others share one.
 pub(crate) const METRIC_TOPIC_COUNT_MAX: usize = 1_000;
 /// Groups with metric series of their own.
@@ -26,7 +40,7 @@ pub(crate) const METRIC_GROUP_COUNT_MAX: usize = 1_000;
 pub(crate) const METRIC_GROUP_PARTITION_COUNT_MAX: usize = 5_000;
 /// Time that the admin server waits for a shard that needs the disk or changes the metadata.
 pub(crate) const ADMIN_TASK_MS_MAX: u64 = 8_000;
-/// Largest body of a request to the admin server.
+/// Largest body of a request to the admin port, except for the registry.
 pub(crate) const ADMIN_BODY_BYTES_MAX: usize = 64 * 1024;
 /// Records in one response of the admin server, at most.
 pub(crate) const ADMIN_RECORD_COUNT_MAX: usize = 500;
@@ -46,7 +60,7 @@ pub(crate) const ADMIN_RECORD_HEADER_COUNT_MAX: usize = 256;
 pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Decompressed bytes after which no further batch is opened for a response.
 pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Sessions of the console, and passwords that need no new check.
+/// Sessions of the console, and passwords and bearer tokens that need no new check.
 pub(crate) const LOGIN_COUNT_MAX: usize = 1024;
 /// Time after which a session of the console ends, in seconds.
 pub(crate) const SESSION_S_MAX: u64 = 8 * 3600;
@@ -70,6 +84,7 @@ pub(crate) const ACL_CHANGE_COUNT_MAX: usize = 100;
 // A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
 // than 128.
 const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_RESPONSE_BYTES_MAX);
+const _: () = assert!(HTTP_BODY_BYTES_MAX as u64 <= HTTP_BUDGET_BYTES_MIN);
 const _: () = assert!(ADMIN_TASK_MS_MAX + ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);
 // A request to the admin server asks shards up to three times in a row.
 const _: () = assert!(3 * ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);

@@ -16,6 +16,7 @@ mod documents;
 mod groups;
 mod health;
 mod host;
+mod registry;
 mod requests;
 mod security;
 mod shards;
@@ -91,6 +92,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
     node(&mut text, admin, view.map(|view| &*view.image));
     host::write(&mut text, admin.started);
     security::write(&mut text, admin.broker.security().metrics());
+    registry::write(&mut text, &admin.registry.log);
     let responses = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();
     let known = admin.snapshot_cache.remember_shards(&responses);

@@ -1,5 +1,6 @@
 //! Limits the admin server's open connections. At the limit, a new connection replaces the oldest idle one from the
-//! host that has the most, so that one host cannot lock everybody else out.
+//! host that has the most, so that one host cannot lock everybody else out. On the `http` listener, one host could
+//! keep every connection waiting for a response, so there it also loses busy ones if it has no others.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
@@ -14,14 +15,15 @@ pub(super) struct OpenConnections {
     /// The oldest is the first.
     open: VecDeque<(JoinHandle<()>, IpAddr, ActiveRequests)>,
     count_max: usize,
+    replaces_busy: bool,
 }
 
 impl OpenConnections {
-    pub(super) fn new(count_max: usize) -> Self {
-        Self { open: VecDeque::new(), count_max }
+    pub(super) fn new(count_max: usize, replaces_busy: bool) -> Self {
+        Self { open: VecDeque::new(), count_max, replaces_busy }
     }
 
-    /// Runs `connection`. If too many are open, closes an idle one. If none is idle, closes the new one instead.
+    /// Runs `connection`. If too many are open, closes another one, or the new one if none can be replaced.
     pub(super) fn admit<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         client: IpAddr,
@@ -29,10 +31,10 @@ impl OpenConnections {
     ) {
         self.open.retain(|(task, ..)| !task.is_finished());
         if self.open.len() >= self.count_max {
-            let Some(idle) = self.replaceable() else {
+            let Some(index) = self.replaceable() else {
                 return;
             };
-            if let Some((task, ..)) = self.open.remove(idle) {
+            if let Some((task, ..)) = self.open.remove(index) {
                 task.abort();
             }
         }
@@ -40,12 +42,14 @@ impl OpenConnections {
         self.open.push_back((tokio::spawn(connection(active_requests.clone())), host(client), active_requests));
     }
 
-    /// Returns the index of the oldest idle connection of the host with the most idle ones.
+    /// Picks the host with the most replaceable connections, and returns the index of its oldest, preferring idle ones.
     fn replaceable(&self) -> Option<usize> {
-        let idle = || self.open.iter().enumerate().filter(|(_, (.., active_requests))| !active_requests.is_busy());
+        let candidates =
+            || self.open.iter().enumerate().filter(|(_, (.., requests))| self.replaces_busy || !requests.is_busy());
         let mut counts = HashMap::<IpAddr, usize>::new();
-        idle().for_each(|(_, (_, host, _))| *counts.entry(*host).or_default() += 1);
-        idle().min_by_key(|(_, (_, host, _))| Reverse(counts[host])).map(|(index, _)| index)
+        candidates().for_each(|(_, (_, host, _))| *counts.entry(*host).or_default() += 1);
+        let chosen = candidates().min_by_key(|(_, (_, host, requests))| (Reverse(counts[host]), requests.is_busy()));
+        chosen.map(|(index, _)| index)
     }
 }
 
@@ -91,7 +95,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_host_with_many_connections_replaces_only_its_own() {
-        let mut connections = OpenConnections::new(COUNT_MAX);
+        let mut connections = OpenConnections::new(COUNT_MAX, false);
         connections.admit(HOST, |_| std::future::pending());
         for last in 0..100 {
             connections.admit([0x2001, 0xdb8, 0, 0, 0, 0, 0, last].into(), |_| std::future::pending());
@@ -100,8 +104,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn waiting_requests_of_applications_do_not_keep_another_host_out() {
+        let mut connections = OpenConnections::new(COUNT_MAX, true);
+        for _ in 0..COUNT_MAX {
+            connections.admit([10, 0, 0, 1].into(), |_| std::future::pending());
+        }
+        let _busy = Vec::from_iter(connections.open.iter().map(|(.., requests)| requests.begin()));
+        for _ in 0..2 {
+            connections.admit(HOST, |_| std::future::pending());
+        }
+        assert_eq!(connections.open.iter().filter(|(_, host, _)| *host == HOST).count(), 2);
+    }
+
+    #[tokio::test]
     async fn a_new_connection_replaces_the_oldest_idle_one() {
-        let mut connections = OpenConnections::new(COUNT_MAX);
+        let mut connections = OpenConnections::new(COUNT_MAX, false);
         let mut first = None;
         for _ in 0..COUNT_MAX {
             connections.admit(HOST, |active_requests| {

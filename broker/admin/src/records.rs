@@ -6,6 +6,7 @@
 mod from_leader;
 mod query;
 mod row;
+mod schemas;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,14 +26,15 @@ use ouzel_protocol::{
     PartitionIndex, Record, batches, check_batch,
 };
 use ouzel_runtime::remote_oneshot;
+use ouzel_schemas::DecodedPayload;
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::RemoteClient;
 use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes, read_failure};
-use super::schemas::{DecodedPayload, Registry};
 use crate::limits;
 use query::{Filter, Query};
+use schemas::RecordDecoder;
 
 /// The time after which a scan that skips or decodes records responds with the rows that it has.
 const SCAN_TIME_MAX: Duration = Duration::from_secs(1);
@@ -43,7 +45,7 @@ const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 struct RecordPage<'a> {
     isolation: IsolationLevel,
     filter: Filter,
-    registry: Option<&'a Registry>,
+    decoder: Option<RecordDecoder<'a>>,
     limit: usize,
     record_bytes: usize,
     rows: Vec<api::RecordRow>,
@@ -75,8 +77,8 @@ pub(super) async fn list(
     }
 
     let mut from = query.from;
-    let registry = admin.registry.as_ref().filter(|_| query.decodes);
-    let mut gathered = RecordPage::new(query, registry);
+    let decoder = RecordDecoder::new(&admin, &view.image, &topic.name).filter(|_| query.decodes);
+    let mut gathered = RecordPage::new(query, decoder);
     let mut first = None;
     loop {
         let part = read(&admin, &view, topic, PartitionIndex(partition), from, &mut gathered).await?;
@@ -153,12 +155,12 @@ fn refused(location: &str, error: ErrorCode) -> HttpError {
 }
 
 impl<'a> RecordPage<'a> {
-    fn new(Query { limit, record_bytes, isolation, filter, .. }: Query, registry: Option<&'a Registry>) -> Self {
+    fn new(Query { limit, record_bytes, isolation, filter, .. }: Query, decoder: Option<RecordDecoder<'a>>) -> Self {
         let began = Instant::now();
         Self {
             isolation,
             filter,
-            registry,
+            decoder,
             limit,
             record_bytes,
             rows: Vec::new(),
@@ -176,7 +178,7 @@ impl<'a> RecordPage<'a> {
 
     /// Returns whether the scan examines no further record. It examines at least one before its time ends.
     fn is_done(&self) -> bool {
-        let is_costly = self.registry.is_some() || self.scanned > self.rows.len() as u64;
+        let is_costly = self.decoder.is_some() || self.scanned > self.rows.len() as u64;
         self.rows.len() >= self.limit
             || self.filter.end.is_some_and(|end| self.next >= end)
             || is_costly && self.scanned > 0 && self.began.elapsed() > SCAN_TIME_MAX
@@ -286,8 +288,8 @@ impl<'a> RecordPage<'a> {
         if !self.filter.covers(record.timestamp) {
             return true;
         }
-        let decoded = match self.registry {
-            Some(registry) => [registry.decode(record.key).await, registry.decode(record.value).await],
+        let decoded = match &mut self.decoder {
+            Some(decoder) => [decoder.decode("key", record.key).await, decoder.decode("value", record.value).await],
             None => [None, None],
         };
         let is_found = decoded.iter().zip([record.key, record.value]).any(|(decoded, bytes)| match decoded {

@@ -2,12 +2,13 @@
 //! its status code.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ouzel_admin_api::ErrorBody;
 use ouzel_broker::admin::{Denial, NoResponse};
@@ -69,6 +70,15 @@ impl HttpError {
     pub(super) fn by_shard(shard: ShardIndex, why: NoResponse) -> Self {
         Self::unavailable(format!("shard {shard} is not responding"), why.to_string())
     }
+
+    pub(super) fn status(&self) -> StatusCode {
+        self.status
+    }
+
+    /// Returns `what` and `why` as one text.
+    pub(super) fn message(&self) -> String {
+        format!("{}: {}", self.body.what, self.body.why)
+    }
 }
 
 impl From<NoResponse> for HttpError {
@@ -85,7 +95,13 @@ impl From<Denial> for HttpError {
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        (self.status, Json(self.body)).into_response()
+        let mut response = (self.status, Json(&self.body)).into_response();
+        if self.status == StatusCode::TOO_MANY_REQUESTS {
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        // The `http` listener sends errors in another form (`applications.rs`).
+        response.extensions_mut().insert(Arc::new(self));
+        response
     }
 }
 

@@ -8,15 +8,17 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
 use ouzel_protocol::access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+use ouzel_schemas::api::ADMIN_PREFIX;
 use serde_json::Value;
 
 use super::gate::RequiredPermission::{Cluster, Filtered, Grant, Group, InBody, Nothing, Session, Status, Topic};
-use super::gate::Routes;
+use super::gate::{Routes, require_login};
 use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, counters,
     group_settings, group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics,
-    moves, openapi, quotas, records, redrive, security, session, topics, traffic, transactions, usage, verifications,
+    moves, openapi, quotas, records, redrive, registry, security, session, topics, traffic, transactions, usage,
+    verifications,
 };
 
 const GET: Method = Method::GET;
@@ -33,15 +35,26 @@ const API: &str = "/api/v1";
 /// Returns the router for all parts of the server.
 pub(super) fn router(admin: Arc<Admin>) -> Router {
     let api = api().finish(&admin).route_layer(from_fn_with_state(admin.api_runtime.clone(), api_thread::run));
+    // These are not route layers, because the registry has its own fallbacks.
+    let registry: Router = require_login(registry::api::router(), &admin)
+        .layer(from_fn_with_state(admin.api_runtime.clone(), api_thread::run))
+        .layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages))
+        .with_state(Arc::clone(&admin));
     Router::new()
         .merge(watched().finish(&admin).route_layer(from_fn(guard::no_other_site)))
         .merge(console::pages(Routes::default()).finish(&admin))
         .nest(API, api.route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
+        .nest_service(ADMIN_PREFIX, registry)
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
         .layer(from_fn_with_state(Arc::clone(&admin), guard::intended_recipient))
         .layer(map_response(as_it_says))
         .with_state(admin)
+}
+
+/// Returns whether a path on the admin port belongs to the schema registry.
+pub(super) fn is_of_registry(path: &str) -> bool {
+    path.strip_prefix(ADMIN_PREFIX).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn watched() -> Routes {

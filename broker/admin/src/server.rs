@@ -1,24 +1,31 @@
-//! The HTTP server on the admin port. It limits the number and age of connections, the number of concurrent requests,
-//! the size of headers and bodies, and the time that each step may take.
+//! The HTTP server behind the admin port and the `http` listener. It limits the number and age of connections, the size
+//! of headers and bodies, and the time that each step may take.
 //!
-//! A request only queues for its turn after its body has been read and its password checked, so that neither can delay
-//! other requests. The turn ends once the response has been written (`server/delivery.rs`).
+//! The admin port also limits the number of concurrent requests. A request only queues for its turn after its password
+//! has been checked and its body read, so that neither can delay other requests. The turn ends once the response has
+//! been written (`server/delivery.rs`).
+//!
+//! The `http` listener has no turns, because a request that waits for a leader must not hold up lookups. It limits the
+//! memory of large bodies and responses instead (`server/budget.rs`).
 
+mod budget;
 mod delivery;
 mod opening;
+mod request_body;
 mod turns;
 
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::{Request, StatusCode};
+use axum::extract::DefaultBodyLimit;
+use axum::http::request::Parts as Head;
+use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
@@ -28,164 +35,290 @@ use hyper_util::service::TowerToHyperService;
 use ouzel_broker::admin::SecurityMode;
 use ouzel_broker::{ADMIN_CONNECTION_COUNT_MIN, LogLimit};
 use ouzel_protocol::holders::Holder;
+use ouzel_security::server::login::Identity;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
 
-use super::logins::{Logins, Origin};
+use super::logins::{HttpConnection, Logins, Origin, Port};
 use super::open_connections::{ActiveRequests, OpenConnections};
 use super::responses::HttpError;
-use super::{Admin, guard, routes};
+use super::{Admin, applications, guard, routes};
 use crate::limits;
+pub(super) use budget::Budget;
+use budget::Reservation;
 use delivery::{Parts, ResponseGuards, Socket};
-use turns::Turns;
+use request_body::RequestBody;
+pub(crate) use turns::Turns;
 
 /// Concurrent requests of supervisors, apart from other requests. A client that does not read its response must not
 /// make the broker look dead.
 const PROBE_COUNT_MAX: usize = 4;
 
-// A connection whose request has its turn is never closed to make room. There are fewer turns than connections, so
-// another one can be closed.
+// On the admin port, a connection whose request has its turn is never closed to make room. There are fewer turns than
+// connections, so another one can be closed.
 const _: () = assert!(limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX < ADMIN_CONNECTION_COUNT_MIN);
 // A request has one question at a time at a shard, and perhaps a survey. The rest of the queue is for questions that
 // were given up.
 const _: () = assert!(3 * limits::ADMIN_REQUEST_COUNT_MAX + 2 * PROBE_COUNT_MAX <= limits::ADMIN_QUEUE_COUNT_MAX);
 
-/// Handles requests until `ended` gets a message or its sender is dropped.
-pub(super) async fn serve(listeners: Vec<TcpListener>, admin: Arc<Admin>, mut ended: oneshot::Receiver<()>) {
+/// Hands listening sockets over to a runtime.
+pub(super) fn adopt(sockets: Vec<std::net::TcpListener>, runtime: &Handle) -> io::Result<Vec<TcpListener>> {
+    let _within = runtime.enter();
+    sockets
+        .into_iter()
+        .map(|socket| socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket)))
+        .collect()
+}
+
+/// Serves the admin port until its runtime is dropped.
+pub(super) async fn serve_admin(listeners: Vec<TcpListener>, admin: Arc<Admin>, budget: Arc<Budget>) {
     if admin.broker.security().mode() == SecurityMode::Open {
         listeners.iter().flat_map(TcpListener::local_addr).for_each(guard::warn_of_others);
     }
-    // The sockets take turns, so a flood at one address cannot keep a health check on loopback waiting.
-    let incoming = listeners.into_iter().map(|listener| stream::poll_fn(move |cx| listener.poll_accept(cx).map(Some)));
-    let mut incoming = stream::select_all(incoming);
+    let open = OpenConnections::new(admin.broker.admin_connections_max(), false);
+    let server = Server::new(Port::Admin, Arc::clone(&admin.logins), routes::router(admin), budget);
+    accept(listeners, open, Arc::new(server)).await;
+}
 
-    let mut open = OpenConnections::new(admin.broker.admin_connections_max());
-    let server = Server::new(Arc::clone(&admin.logins), routes::router(admin));
-    let started = std::time::Instant::now();
+/// Serves the `http` listener until its runtime is dropped.
+pub(super) async fn serve_http(listeners: Vec<TcpListener>, admin: Arc<Admin>, budget: Arc<Budget>) {
+    let open = OpenConnections::new(admin.broker.http_connections_max(), true);
+    let host_names = guard::names_for_applications(&admin);
+    let server = Server::new(Port::Http, Arc::clone(&admin.logins), applications::router(admin), budget);
+    accept(listeners, open, Arc::new(Server { host_names, ..server })).await;
+}
+
+async fn accept(listeners: Vec<TcpListener>, mut open: OpenConnections, server: Arc<Server>) {
+    // The sockets take turns, so a flood at one address cannot keep a health check on loopback waiting.
+    let mut incoming = stream::SelectAll::new();
+    for listener in listeners {
+        incoming.push(stream::poll_fn(move |cx| listener.poll_accept(cx).map(Some)));
+    }
+
+    let started = Instant::now();
     let not_accepted = LogLimit::default();
-    loop {
-        // A connection that was replaced frees its descriptor only when its task runs.
-        tokio::task::yield_now().await;
-        let accepted = tokio::select! {
-            _ = &mut ended => return,
-            Some(accepted) = incoming.next() => accepted,
-        };
+    while let Some(accepted) = incoming.next().await {
         match accepted {
             Ok((stream, address)) => open.admit(address.ip().to_canonical(), |active_requests| {
-                let age = Duration::from_millis(limits::ADMIN_CONNECTION_MS_MAX);
-                server.clone().connection(stream, active_requests, sleep(age))
+                let until = Instant::now() + Duration::from_millis(limits::ADMIN_CONNECTION_MS_MAX);
+                Arc::clone(&server).connection(stream, active_requests, until)
             }),
             Err(error) => {
                 let now = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
                 if not_accepted.admits(ouzel_runtime::Instant::from_nanos(now)) {
-                    tracing::warn!(%error, "cannot accept a connection on the admin port");
+                    tracing::warn!(%error, "cannot accept a connection on the {} port", server.port.name());
                 }
                 tokio::time::sleep(Duration::from_millis(limits::ACCEPT_RETRY_MS)).await;
             }
         }
+        // A connection that was replaced frees its descriptor only when its task runs.
+        tokio::task::yield_now().await;
     }
 }
 
-#[derive(Clone)]
+/// What all connections of one port share.
 struct Server {
+    port: Port,
     logins: Arc<Logins>,
     router: Router,
-    /// Concurrent requests. Each keeps its turn until its response is written.
+    budget: Arc<Budget>,
+    /// Concurrent requests on the admin port. Each keeps its turn until its response is written.
     turns: Arc<Turns>,
     probe_turns: Arc<Turns>,
+    /// The configured names that the `http` listener accepts in `Host`.
+    host_names: Vec<String>,
     /// The time limit for one part of a response.
     part: Duration,
 }
 
+/// A request that is ready for the router.
+struct ReceivedRequest {
+    request: Request<Body>,
+    holder: Holder,
+    /// Set if the client would have had to log in, so it only gets a refusal or a file of the console.
+    is_stranger: bool,
+    /// The memory of a large body.
+    reservation: Option<Reservation>,
+}
+
 impl Server {
-    fn new(logins: Arc<Logins>, router: Router) -> Self {
+    fn new(port: Port, logins: Arc<Logins>, router: Router, budget: Arc<Budget>) -> Self {
         let shared_count = limits::ADMIN_SHARED_REQUEST_COUNT;
         Self {
+            port,
             logins,
             router,
+            budget,
             turns: Turns::new(shared_count, limits::ADMIN_REQUEST_COUNT_MAX - shared_count),
             probe_turns: Turns::new(PROBE_COUNT_MAX, 0),
+            host_names: Vec::new(),
             part: Duration::from_millis(delivery::PART_MS_MAX),
         }
     }
 
-    /// Handles the requests of one connection. Once `aged` completes, accepts no new request and ends after the current
-    /// one.
-    async fn connection(self, stream: TcpStream, active_requests: ActiveRequests, aged: impl Future<Output = ()>) {
-        let Ok(address) = stream.peer_addr().map(ouzel_broker::unmapped) else { return };
-        let Some((stream, has_tls)) = opening::open(stream, address, &self.logins.security).await else { return };
-        let origin = Origin { address, has_tls };
+    /// Handles the requests of one connection. After `until`, the next response closes it. Closing it while it is idle
+    /// would fail a request that is already on its way.
+    async fn connection(self: Arc<Self>, stream: TcpStream, active_requests: ActiveRequests, until: Instant) {
+        let port = self.port;
+        let idle_max = Duration::from_millis(match port {
+            Port::Admin => limits::ADMIN_HEADER_MS_MAX,
+            Port::Http => limits::HTTP_IDLE_MS_MAX,
+        });
+        let Some((stream, connection)) = opening::open(stream, port, &self.logins, idle_max).await else { return };
+        let connection = Arc::new(connection);
         let (socket, handing) = Socket::new(stream, self.part);
         let service = service_fn(move |request: Request<Incoming>| {
-            let server = self.clone();
+            let server = Arc::clone(&self);
+            let connection = Arc::clone(&connection);
             let active_requests = active_requests.clone();
             let handing = handing.clone();
             async move {
-                let (response, guards) = server.respond(request, origin, &active_requests).await;
+                let (mut response, guards) = server.respond(request, &connection, &active_requests).await;
+                if port == Port::Http {
+                    response = applications::finish(response);
+                }
+                if Instant::now() >= until || connection.has_expired_certificate() {
+                    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                }
                 Ok::<_, Infallible>(response.map(|whole| Parts::of(whole, guards, handing)))
             }
         });
         let mut http = http1::Builder::new();
-        http.timer(TokioTimer::new())
-            .header_read_timeout(Duration::from_millis(limits::ADMIN_HEADER_MS_MAX))
-            .max_buf_size(limits::ADMIN_HEADER_BYTES_MAX);
-        let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
-        let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
-            () = aged => {
-                connection.as_mut().graceful_shutdown();
-                connection.await
-            }
-        };
-        if let Err(error) = ended {
+        http.timer(TokioTimer::new()).header_read_timeout(idle_max).max_buf_size(limits::ADMIN_HEADER_BYTES_MAX);
+        if let Err(error) = http.serve_connection(TokioIo::new(socket), service).await {
             // A client that does not speak HTTP, does not read or disconnects is no error of the broker.
-            tracing::debug!(%error, "an admin connection closed");
+            tracing::debug!(%error, "an {} connection closed", port.name());
         }
     }
 
-    /// Returns the response, and the guards to keep until it is written. The connection is busy once its request has
-    /// its turn. Clients that send half a request or wait for their turn are idle, so they cannot keep a supervisor
-    /// out.
+    /// Returns the response, and the guards to keep until it is written.
     async fn respond(
-        self,
+        &self,
         request: Request<Incoming>,
-        origin: Origin,
+        connection: &HttpConnection,
         active_requests: &ActiveRequests,
     ) -> (Response, ResponseGuards) {
-        let path = request.uri().path().to_owned();
-        let is_probe = routes::PROBES.contains(&path.as_str());
-        let responded = timeout(Duration::from_millis(limits::ADMIN_REQUEST_MS_MAX), async {
-            let (mut head, body) = request.into_parts();
-            let body = taken(body).await.map_err(IntoResponse::into_response)?;
-            if !is_probe && !origin.has_tls && self.logins.is_enforcing() {
-                return Err(tls_required().into_response());
+        let (head, body) = request.into_parts();
+        let mut body = RequestBody::new(body, &head.headers);
+        let uri = head.uri.clone();
+        let ms_max = match self.port {
+            Port::Admin => limits::ADMIN_REQUEST_MS_MAX,
+            Port::Http => limits::HTTP_REQUEST_MS_MAX,
+        };
+        let handled = timeout(Duration::from_millis(ms_max), async {
+            match self.port {
+                Port::Admin => self.handle_admin(head, &mut body, connection, active_requests).await,
+                Port::Http => self.handle_http(head, &mut body, connection, active_requests).await,
             }
-            let identity = if is_probe { None } else { self.logins.identify(origin, &head.headers).await? };
-            // A stranger gets only a refusal or a file of the console, and must not hold a turn by not reading it.
-            let is_stranger = identity.is_none() && self.logins.is_enforcing();
-            let turns = if is_probe { Some(self.probe_turns) } else { (!is_stranger).then_some(self.turns) };
-            let user = identity.as_ref().map(|identity| Holder::user(&identity.user));
-            let holder = user.unwrap_or_else(|| Holder::address(origin.address.ip()));
-            let guards = match turns {
-                Some(turns) => Some((turns.acquire(holder).await, active_requests.begin())),
-                None => None,
-            };
-            head.extensions.insert(origin);
-            if let Some(identity) = identity {
-                head.extensions.insert(identity);
-            }
-            let request = Request::from_parts(head, Body::from(body));
-            let Ok(response) = TowerToHyperService::new(self.router).call(request).await;
-            Ok((response, guards.filter(|_| !is_probe)))
-        });
-        match responded.await {
-            Ok(responded) => responded.unwrap_or_else(|refusal| (refusal, None)),
-            Err(_) => {
-                let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
-                (HttpError::unavailable(format!("{path} timed out"), why).into_response(), None)
-            }
+        })
+        .await;
+        let Ok(handled) = handled else {
+            let why = format!("there was no response within {ms_max} ms");
+            return (HttpError::unavailable(format!("{} timed out", uri.path()), why).into_response(), None);
+        };
+
+        body.discard().await;
+        handled.unwrap_or_else(|refusal| (refusal, None))
+    }
+
+    /// Handles a request on the admin port. The connection is busy once its request has its turn. Clients that send
+    /// half a request or wait for their turn are idle, so they cannot keep a supervisor out.
+    async fn handle_admin(
+        &self,
+        head: Head,
+        body: &mut RequestBody,
+        connection: &HttpConnection,
+        active_requests: &ActiveRequests,
+    ) -> Result<(Response, ResponseGuards), Response> {
+        let is_probe = routes::PROBES.contains(&head.uri.path());
+        let budget = routes::is_of_registry(head.uri.path()).then_some(&self.budget);
+        let identity = if is_probe { None } else { self.log_in(connection, &head.headers).await? };
+        let received = self.receive(head, body, connection.origin, identity, budget).await?;
+
+        // A stranger must not hold a turn by not reading its response.
+        let turns = if is_probe { Some(&self.probe_turns) } else { (!received.is_stranger).then_some(&self.turns) };
+        let guards: ResponseGuards = match turns {
+            Some(turns) => Some(Box::new((turns.acquire(received.holder).await, active_requests.begin()))),
+            None => None,
+        };
+        let response = self.route(received.request, received.reservation).await;
+        Ok((response, guards.filter(|_| !is_probe)))
+    }
+
+    /// Handles a request on the `http` listener, and charges a large response to the budget.
+    async fn handle_http(
+        &self,
+        head: Head,
+        body: &mut RequestBody,
+        connection: &HttpConnection,
+        active_requests: &ActiveRequests,
+    ) -> Result<(Response, ResponseGuards), Response> {
+        let origin = connection.origin;
+        let is_change = !head.method.is_safe();
+        guard::check_application(&head.headers, origin.has_tls, &self.host_names)
+            .map_err(IntoResponse::into_response)?;
+        let busy = active_requests.begin();
+        let identity = self.log_in(connection, &head.headers).await?;
+        let received = self.receive(head, body, origin, identity, Some(&self.budget)).await?;
+        let response = self.route(received.request, received.reservation).await;
+
+        let bytes = usize::try_from(response.body().size_hint().lower()).unwrap_or(usize::MAX);
+        if bytes <= limits::HTTP_UNCOUNTED_BYTES_MAX {
+            return Ok((response, None));
         }
+        // Status 429 would tell the client that its change was not made.
+        let reservation = if is_change && bytes <= limits::HTTP_CHANGE_RESPONSE_BYTES_MAX {
+            self.budget.overdraw(&received.holder, bytes)
+        } else {
+            self.budget.reserve(&received.holder, bytes).map_err(IntoResponse::into_response)?
+        };
+        let guards: ResponseGuards = Some(Box::new((reservation, busy)));
+        Ok((response, guards))
+    }
+
+    async fn log_in(&self, connection: &HttpConnection, headers: &HeaderMap) -> Result<Option<Identity>, Response> {
+        if !connection.origin.has_tls && self.logins.is_enforcing() {
+            return Err(tls_required().into_response());
+        }
+        self.logins.identify(connection, headers).await
+    }
+
+    /// Reads the body, which may only be large if there is a budget for it, and adds the client to the request. No
+    /// handler needs the body of a stranger, so that one is left unread.
+    async fn receive(
+        &self,
+        mut head: Head,
+        body: &mut RequestBody,
+        origin: Origin,
+        identity: Option<Identity>,
+        budget: Option<&Arc<Budget>>,
+    ) -> Result<ReceivedRequest, Response> {
+        let is_stranger = identity.is_none() && self.logins.is_enforcing();
+        let user = identity.as_ref().map(|identity| Holder::user(&identity.user));
+        let holder = user.unwrap_or_else(|| Holder::address(origin.address.ip()));
+        let (bytes, reservation) = if is_stranger {
+            (Bytes::new(), None)
+        } else {
+            body.read(budget, &holder).await.map_err(IntoResponse::into_response)?
+        };
+
+        head.extensions.insert(origin);
+        if let Some(identity) = identity {
+            head.extensions.insert(identity);
+        }
+        let mut request = Request::from_parts(head, Body::from(bytes));
+        if reservation.is_some() {
+            // Otherwise axum's extractors would stop at 2 MiB.
+            DefaultBodyLimit::disable().apply(&mut request);
+        }
+        Ok(ReceivedRequest { request, holder, is_stranger, reservation })
+    }
+
+    /// Runs the handler, and keeps the memory of the body reserved until it returns.
+    async fn route(&self, request: Request<Body>, _reservation: Option<Reservation>) -> Response {
+        let Ok(response) = TowerToHyperService::new(self.router.clone()).call(request).await;
+        response
     }
 }
 
@@ -194,31 +327,12 @@ fn tls_required() -> HttpError {
     HttpError::of(StatusCode::UPGRADE_REQUIRED, "this broker requires TLS and authentication", why)
 }
 
-/// Reads the whole body of a request, up to [`limits::ADMIN_BODY_BYTES_MAX`].
-async fn taken(mut body: Incoming) -> Result<Bytes, HttpError> {
-    let mut whole = BytesMut::new();
-    while let Some(frame) = poll_fn(|ctx| Pin::new(&mut body).poll_frame(ctx)).await {
-        let frame = frame.map_err(|error| {
-            HttpError::of(StatusCode::BAD_REQUEST, "the request body is incomplete", error.to_string())
-        })?;
-        let part = frame.into_data().unwrap_or_default();
-        if whole.len() + part.len() > limits::ADMIN_BODY_BYTES_MAX {
-            let why = format!("a request body can be at most {} bytes", limits::ADMIN_BODY_BYTES_MAX);
-            return Err(HttpError::of(StatusCode::PAYLOAD_TOO_LARGE, "the request body was rejected", why));
-        }
-        whole.extend_from_slice(&part);
-    }
-    Ok(whole.freeze())
-}
-
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
     use std::net::Ipv4Addr;
 
-    use axum::routing::get;
+    use axum::routing::{get, post};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::sync::Notify;
     use tokio::task::JoinHandle;
 
     use super::*;
@@ -228,22 +342,22 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(60);
 
     async fn connected(
-        server: &Server,
+        server: &Arc<Server>,
         active_requests: ActiveRequests,
-        aged: impl Future<Output = ()> + Send + 'static,
+        age_max: Duration,
     ) -> (TcpStream, JoinHandle<()>) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
         let client = TcpStream::connect(listener.local_addr().expect("it is bound")).await.expect("it listens");
         let (stream, _) = listener.accept().await.expect("a connection");
-        (client, tokio::spawn(server.clone().connection(stream, active_requests, aged)))
+        (client, tokio::spawn(Arc::clone(server).connection(stream, active_requests, Instant::now() + age_max)))
     }
 
-    fn open() -> Arc<Logins> {
-        Arc::new(Logins::new(Arc::default()))
+    fn without_token(port: Port, router: Router) -> Server {
+        Server::new(port, Arc::new(Logins::new(Arc::default())), router, Budget::new(0))
     }
 
     fn large() -> Server {
-        Server::new(open(), Router::new().route("/", get(async || vec![b'x'; LARGE_BYTES])))
+        without_token(Port::Admin, Router::new().route("/", get(async || vec![b'x'; LARGE_BYTES])))
     }
 
     const QUESTION: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
@@ -259,9 +373,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_keeps_its_turn_and_its_connection_busy_until_its_response_is_written() {
-        let server = large();
+        let server = Arc::new(large());
         let active_requests = ActiveRequests::default();
-        let (mut client, _connection) = connected(&server, active_requests.clone(), pending()).await;
+        let (mut client, _connection) = connected(&server, active_requests.clone(), PATIENCE).await;
         for _ in 0..2 {
             ask(&mut client).await;
             assert_eq!(server.turns.shared.available_permits(), limits::ADMIN_SHARED_REQUEST_COUNT - 1);
@@ -276,39 +390,51 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_does_not_read_is_disconnected() {
-        let server = Server { part: Duration::from_millis(1), ..large() };
-        let (mut client, connection) = connected(&server, ActiveRequests::default(), pending()).await;
+        let server = Arc::new(Server { part: Duration::from_millis(1), ..large() });
+        let (mut client, connection) = connected(&server, ActiveRequests::default(), PATIENCE).await;
         ask(&mut client).await;
         timeout(PATIENCE, connection).await.expect("it ends").expect("no panic");
         assert_eq!(server.turns.shared.available_permits(), limits::ADMIN_SHARED_REQUEST_COUNT);
     }
 
-    #[tokio::test]
-    async fn an_old_connection_finishes_its_request_before_it_closes() {
-        let received = Arc::new(Notify::new());
-        let go_on = Arc::new(Notify::new());
-        let is_received = Arc::clone(&received);
-        let goes_on = Arc::clone(&go_on);
-        let server = Server::new(
-            open(),
-            Router::new().route(
-                "/",
-                get(async move || {
-                    is_received.notify_one();
-                    goes_on.notified().await;
-                    "all of it"
-                }),
-            ),
-        );
-        let (mut client, connection) = connected(&server, ActiveRequests::default(), async move {
-            received.notified().await;
-            go_on.notify_one();
-        })
-        .await;
-        client.write_all(QUESTION).await.expect("it reads");
+    /// Sends a request on a connection that is already too old, and returns all that arrives until it is closed.
+    async fn exchange(server: &Arc<Server>, request: &[u8]) -> String {
+        let (mut client, connection) = connected(server, ActiveRequests::default(), Duration::ZERO).await;
+        client.write_all(request).await.expect("it reads");
         let mut response = String::new();
         timeout(PATIENCE, client.read_to_string(&mut response)).await.expect("it ends").expect("a response");
-        assert!(response.ends_with("\r\n\r\nall of it") && response.contains("connection: close"), "{response}");
         timeout(PATIENCE, connection).await.expect("it ends").expect("no panic");
+        response
+    }
+
+    #[tokio::test]
+    async fn an_old_connection_finishes_its_request_before_it_closes() {
+        let server = Arc::new(without_token(Port::Admin, Router::new().route("/", get(async || "all of it"))));
+        let response = exchange(&server, QUESTION).await;
+        assert!(response.ends_with("\r\n\r\nall of it") && response.contains("connection: close"), "{response}");
+    }
+
+    #[tokio::test]
+    async fn large_bodies_and_responses_of_applications_need_room_in_the_budget() {
+        let router = Router::new()
+            .route("/", get(async || vec![b'x'; 1 << 20]))
+            .route("/length", post(async |body: Bytes| body.len().to_string()));
+        let server = Arc::new(without_token(Port::Http, router));
+        let with_body = |bytes: usize| {
+            format!("POST /length HTTP/1.1\r\nHost: a\r\nContent-Length: {bytes}\r\n\r\n{}", "x".repeat(bytes))
+                .into_bytes()
+        };
+        let largest = limits::HTTP_BODY_BYTES_MAX;
+        assert!(exchange(&server, &with_body(largest)).await.ends_with(&largest.to_string()));
+        assert!(exchange(&server, &with_body(largest + 1)).await.contains(r#"{"error_code":413,"#));
+        assert!(exchange(&server, QUESTION).await.starts_with("HTTP/1.1 200"));
+
+        let holder = Holder::address(Ipv4Addr::LOCALHOST.into());
+        let _all = server.budget.reserve(&holder, limits::HTTP_BUDGET_BYTES_MIN as usize).expect("all was returned");
+        assert!(exchange(&server, &with_body(limits::HTTP_UNCOUNTED_BYTES_MAX)).await.starts_with("HTTP/1.1 200"));
+        for request in [with_body(largest), QUESTION.to_vec()] {
+            let response = exchange(&server, &request).await;
+            assert!(response.contains("retry-after: 1") && response.contains(r#"{"error_code":429,"#), "{response}");
+        }
     }
 }

@@ -12,6 +12,8 @@ pub enum ListenerProtocol {
     Admin,
     /// The protocol between nodes. Shard `i` has the port + `i`.
     Peer,
+    /// HTTP for applications: the schema registry.
+    Http,
 }
 
 impl ListenerProtocol {
@@ -22,7 +24,14 @@ impl ListenerProtocol {
             Self::Native => "native",
             Self::Admin => "admin",
             Self::Peer => "peer",
+            Self::Http => "http",
         }
+    }
+
+    /// Returns whether such a listener is part of a node's registration. Nodes of version 0.1.0 cannot decode any other
+    /// protocol, so it must never appear in the metadata or in a message.
+    pub fn is_registered(self) -> bool {
+        matches!(self, Self::Kafka | Self::Native | Self::Admin | Self::Peer)
     }
 }
 

@@ -61,7 +61,7 @@ pub use config::setup::{ClientLimits, ClusterConfig};
 pub use log_level::{LogLevel, log_level, offer_log_level};
 pub use log_limit::LogLimit;
 pub use memory::size_limits::SizeLimits;
-pub use net::addresses::{Addresses, BoundListener, unmapped};
+pub use net::addresses::{Addresses, BoundListener, HttpSockets, unmapped};
 pub use net::loopback::is_loopback;
 pub use node::identity::IN_RESTORE;
 pub use node::liveness::{LivenessError, LivenessProbe};

@@ -35,7 +35,6 @@ mod unused_replicas;
 
 use std::any::Any;
 use std::io;
-use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
@@ -46,7 +45,7 @@ use crate::api::admin::BrokerHandle;
 use crate::config::broker::BrokerConfig;
 use crate::config::descriptors::DescriptorBudget;
 use crate::config::setup::Exit;
-use crate::net::addresses::Addresses;
+use crate::net::addresses::{Addresses, HttpSockets};
 use crate::node::lifecycle::{Control, ShardSenders};
 use crate::node::liveness::LivenessProbe;
 use crate::node::recovery::RecoverySummary;
@@ -79,8 +78,8 @@ pub struct RunningBroker {
 }
 
 /// A function that starts the admin server on its sockets. The broker calls it before recovery begins, if the settings
-/// have an admin address. The broker drops the returned server after the shards have ended.
-pub type StartAdmin<A> = fn(Vec<TcpListener>, &BrokerConfig, BrokerHandle) -> io::Result<A>;
+/// have an `admin` or `http` address. The broker drops the returned server after the shards have ended.
+pub type StartAdmin<A> = fn(HttpSockets, &BrokerConfig, BrokerHandle) -> io::Result<A>;
 
 type ShardThread = JoinHandle<Result<(), StartError>>;
 
@@ -135,11 +134,11 @@ impl Broker {
             tracing::warn!("{limits}; larger ones get MESSAGE_TOO_LARGE: {remedy}");
         }
         let descriptors = descriptor_budget(&config, report.open_files_max)?;
-        let BoundSockets { addresses, shards: listeners, admin } = listeners::bind(&config)?;
+        let BoundSockets { addresses, shards: listeners, http_sockets } = listeners::bind(&config)?;
         let security = secure::start(&config, &addresses)?;
-        let handle = BrokerHandle::new(addresses.clone(), Arc::clone(&security), descriptors.admin_connections);
-        let admin = (!admin.is_empty())
-            .then(|| start_admin(admin, &config, handle.clone()))
+        let handle = BrokerHandle::new(addresses.clone(), Arc::clone(&security), descriptors);
+        let admin = (addresses.admin.is_some() || addresses.http.is_some())
+            .then(|| start_admin(http_sockets, &config, handle.clone()))
             .transpose()
             .map_err(StartError::Admin)?
             .map(|server| Box::new(server) as Box<dyn Any + Send>);
@@ -265,10 +264,11 @@ impl RunningBroker {
     pub fn ready_line(&self) -> String {
         let or_dash =
             |address: Option<std::net::SocketAddr>| address.map_or("-".to_owned(), |address| address.to_string());
-        let Addresses { native, shards, kafka, admin, .. } = self.addresses();
+        let Addresses { native, shards, kafka, admin, http, .. } = self.addresses();
         let peer = self.addresses().peer().map(|peer| format!(" peer={peer}")).unwrap_or_default();
+        let http = http.map(|http| format!(" http={http}")).unwrap_or_default();
         format!(
-            "ouzel ready kafka={} native={native} admin={} shards={}{peer}",
+            "ouzel ready kafka={} native={native} admin={} shards={}{peer}{http}",
             or_dash(*kafka),
             or_dash(*admin),
             shards.len()

@@ -23,6 +23,7 @@ use crate::commands::produce::args::ProduceArgs;
 use crate::commands::profile::ProfileCommand;
 use crate::commands::queue::args::QueueCommand;
 use crate::commands::quota::QuotaCommand;
+use crate::commands::schema::args::SchemaArgs;
 use crate::commands::security::SecurityCommand;
 use crate::commands::serve::ServeArgs;
 use crate::commands::token::TokenCommand;
@@ -42,6 +43,7 @@ Examples:
   ouzel consume orders --from earliest --count 1000       print each record as a line
   ouzel group describe billing                            show members, assignment and lag
   ouzel queue create mail                                 create a job queue with retries
+  ouzel schema register orders-value order.avsc           register a schema for a topic's values
   ouzel cluster try                                       run a three-node cluster on this host
   ouzel token create > token                              create a token to secure a cluster
   ouzel top                                               watch the broker live
@@ -112,6 +114,10 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  ouzel queue create mail\n  ouzel queue work mail -- ./send-mail.sh\n  \
                             ouzel queue list")]
     Queue(BrokerCommand<QueueCommand>),
+    /// Register, check and copy Avro, Protobuf and JSON schemas
+    #[command(after_help = "Examples:\n  ouzel schema register orders-value order.avsc\n  ouzel schema list")]
+    #[command(mut_arg("admin", |admin| admin.global(true)))]
+    Schema(Box<SchemaArgs>),
     /// List, describe and abort transactions
     #[command(after_help = "Examples:\n  ouzel transaction list --older-than 5m\n  ouzel transaction abort billing-0")]
     Transaction(BrokerCommand<TransactionCommand>),
@@ -217,6 +223,7 @@ mod tests {
             &["top"],
             &["cluster", "status"],
             &["group", "list"],
+            &["schema", "list"],
             &["produce", "orders"],
             &["consume", "orders"],
             &["bench"],

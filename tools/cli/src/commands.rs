@@ -20,6 +20,7 @@ pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod queue;
 pub(crate) mod quota;
+pub(crate) mod schema;
 pub(crate) mod security;
 pub(crate) mod serve;
 pub(crate) mod token;

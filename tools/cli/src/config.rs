@@ -120,6 +120,7 @@ impl EffectiveSettings {
             ("kafka", "--kafka", &arguments.kafka),
             ("native", "--native", &arguments.native),
             ("admin", "--admin", &arguments.admin),
+            ("http", "--http", &arguments.http),
             ("advertise", "--advertise", &arguments.advertise),
             ("node.id", "--node-id", &arguments.node_id),
             ("peer", "--peer", &arguments.peer),

@@ -49,6 +49,11 @@ impl ConfirmArgs {
         Prompt { cluster: format!("the bucket {url}"), yes: self.yes, json }
     }
 
+    /// Prepares the prompt for a command that changes the schema registry at a URL.
+    pub(crate) fn prompt_for_registry(self, url: &str, json: bool) -> Prompt {
+        Prompt { cluster: format!("the schema registry at {url}"), yes: self.yes, json }
+    }
+
     /// Connects to the admin port for a dangerous change, and confirms that change with `question`.
     pub(crate) async fn confirmed_http(self, port: &AdminArgs, question: &str, json: bool) -> Result<Http> {
         let selected = port.cluster()?;

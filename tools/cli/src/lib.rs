@@ -8,6 +8,7 @@
 //! | `args` | Lists the commands, and defines the flags that all of them take. |
 //! | `commands` | Has one module for each command, with its arguments. The modules below are shared by commands. |
 //! | `target`, `profile`, `login`, `connect` | Select a cluster and its credentials, and connect. |
+//! | `registry` | Talks to a schema registry, and copies schemas from one to another. |
 //! | `config` | Combines flags, environment and file into the settings of a broker. |
 //! | `output`, `refusal`, `logging`, `urls` | Print tables, JSON, errors and the log, without the passwords of URLs. |
 #![forbid(unsafe_code)]
@@ -34,6 +35,7 @@ mod profile;
 mod progress;
 mod record_json;
 mod refusal;
+mod registry;
 mod selection;
 mod shell;
 mod target;
@@ -50,7 +52,7 @@ use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::debug::args::DebugCommand;
 use crate::commands::{
     acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, kubernetes,
-    man, migration, produce, queue, quota, security, serve, token, top, topic, transaction, user, version,
+    man, migration, produce, queue, quota, schema, security, serve, token, top, topic, transaction, user, version,
 };
 use crate::logging::LogFormat;
 
@@ -67,8 +69,8 @@ pub fn main() -> ExitCode {
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
         return completions::print_names(Cli::command(), &words[1..]);
     }
-    if words.get(1).is_some_and(|word| word == ouzel_admin::SCHEMA_DECODER_COMMAND) {
-        return ouzel_admin::run_schema_decoder();
+    if words.get(1).is_some_and(|word| word == ouzel_schemas::SCHEMA_WORKER_COMMAND) {
+        return ouzel_schemas::run_schema_worker();
     }
     if words.get(1).is_some_and(|word| word == kafka_tool::COMMAND) {
         return kafka_tool::run(&words[1..])
@@ -100,6 +102,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
         Command::Produce(args) => produce::run(&args, cli.global.json),
         Command::Consume(args) => consume::run(&args, cli.global.json),
+        Command::Schema(args) => schema::run(&args, cli.global.json),
         Command::Profile(command) => commands::profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
         Command::Queue(asking) => queue::run(asking.command, &asking.broker, cli.global.json),

@@ -27,11 +27,15 @@ pub(crate) struct JsonRecord {
 
 impl JsonRecord {
     /// Parses a line. It needs a value and no unknown field, so that other JSON does not become a tombstone.
-    pub(crate) fn parse(line: &[u8]) -> Result<JsonRecord> {
+    /// `encoded` names the fields that a schema will encode, which are returned as JSON text.
+    pub(crate) fn parse(line: &[u8], encoded: &[&str]) -> Result<JsonRecord> {
         let mut fields: Map<String, Value> = serde_json::from_slice(line).map_err(|error| {
             let problem = error.to_string();
             anyhow!("{} at column {}", problem.split(" at line ").next().unwrap_or_default(), error.column())
         })?;
+        for name in encoded {
+            turn_into_text(&mut fields, name);
+        }
         ensure!(fields.contains_key("value") || fields.contains_key("value_hex"), "the field `value` is missing");
         let mut take = |name| fields.remove(name).unwrap_or_default();
         let partition = serde_json::from_value(take("partition")).ok().context("`partition` must be 0 or more")?;
@@ -120,6 +124,19 @@ fn header(mut fields: Map<String, Value>) -> Result<Header> {
         bail!("unknown field `{unknown}` in a header");
     }
     Ok((name, value))
+}
+
+/// Replaces a key or a value with the text of its decoded form if the line has one, or else with its own text if it is
+/// an object, a list or a number.
+fn turn_into_text(fields: &mut Map<String, Value>, name: &str) {
+    if let Some(decoded) = fields.remove(&format!("{name}_decoded")) {
+        fields.remove(&format!("{name}_hex"));
+        fields.insert(name.to_owned(), decoded.to_string().into());
+    } else if let Some(field) = fields.get_mut(name)
+        && !(field.is_string() || field.is_null())
+    {
+        *field = field.to_string().into();
+    }
 }
 
 /// Removes a field in either form. A missing field is null.

@@ -243,6 +243,12 @@ metrics! {
     TOPIC_REMOTE = Gauge "ouzel_topic_remote_bytes" ["topic"]
         "Bytes in the bucket for the partitions that this node leads. Absent if there are none.";
 
+    REGISTRY_SCHEMAS = Gauge "ouzel_registry_schemas" [] "Schemas in the registry. Absent until this node has used it.";
+    REGISTRY_SUBJECTS = Gauge "ouzel_registry_subjects" [] "Subjects with at least one version that is not deleted.";
+    REGISTRY_BYTES = Gauge "ouzel_registry_bytes" [] "Estimated memory of the schema registry.";
+    REGISTRY_BYTES_MAX = Gauge "ouzel_registry_bytes_max" []
+        "Memory at which the registry rejects new schemas from its largest user.";
+
     BUCKET_UP = Gauge "ouzel_bucket_up" [] "1 if the bucket works and this node may write to it. Absent without a bucket.";
     BUCKET_REQUESTS = Counter "ouzel_bucket_requests_total" ["request"]
         "Requests to the bucket, excluding retries: put, get, copy, list or delete.";

@@ -3,8 +3,8 @@
 
 use ouzel_admin_api::{Content, Field, FieldSchema, Header, RecordRow};
 use ouzel_protocol::{BatchError, BatchHeader, Record};
+use ouzel_schemas::DecodedPayload;
 
-use super::super::schemas::DecodedPayload;
 use crate::limits::ADMIN_RECORD_HEADER_COUNT_MAX;
 
 /// Returns a record as JSON. Key, headers and value share `bytes_max`, in this order.
@@ -41,8 +41,10 @@ pub(super) fn unreadable(header: &BatchHeader, why: &BatchError) -> RecordRow {
 fn payload(bytes: Option<&[u8]>, decoded: Option<&DecodedPayload>, left: &mut usize) -> Option<Field> {
     let Some(DecodedPayload { id, json }) = decoded else { return field(bytes, left) };
     let (shown, schema) = match json {
-        Ok((format, text)) => (field(Some(escaped(text).as_bytes()), left), FieldSchema::Decoded { id: *id, format }),
-        Err(why) => (field(bytes, left), FieldSchema::Failed { id: *id, error: why.clone() }),
+        Ok((format, text)) => {
+            (field(Some(escaped(text).as_bytes()), left), FieldSchema::Decoded { id: id.0, format: format.label() })
+        }
+        Err(why) => (field(bytes, left), FieldSchema::Failed { id: id.0, error: why.clone() }),
     };
     Some(Field { bytes: bytes?.len(), schema: Some(schema), ..shown? })
 }

@@ -1,6 +1,6 @@
 //! Writes responses to clients. Owns the time limits for that, and the guards that are kept until a response is
-//! written: the turn of the request, which limits the number of responses in memory, and the mark that the connection
-//! is busy. Runs on the admin thread.
+//! written: the request's turn or its part of the budget, which limit the responses in memory, and the mark that the
+//! connection is busy.
 //!
 //! hyper takes the next part of a body once the part before is written. With the last part it drops the body, before
 //! that part is written. So the body passes its guards to the socket, which drops them once everything is flushed.
@@ -17,9 +17,6 @@ use hyper::body::{Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::super::open_connections::RequestGuard;
-use super::turns::Turn;
-
 /// Bytes of a response that are passed to the socket at once.
 const PART_BYTES: usize = 64 * 1024;
 /// If a part is not written within this time, the client does not read: its connection is closed.
@@ -28,7 +25,7 @@ pub(super) const PART_MS_MAX: u64 = 10_000;
 const RESPONSE_MS_MAX: u64 = 60_000;
 
 /// The guards that are kept until a response is written. A short response has none.
-pub(super) type ResponseGuards = Option<(Turn, RequestGuard)>;
+pub(super) type ResponseGuards = Option<Box<dyn Send>>;
 
 /// The channel on which a body passes its guards to the socket.
 pub(super) type GuardSender = Sender<ResponseGuards>;

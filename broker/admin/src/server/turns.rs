@@ -9,7 +9,7 @@ use ouzel_protocol::holders::Holder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// See the module.
-pub(super) struct Turns {
+pub(crate) struct Turns {
     pub(super) shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
     /// One permit for each holder that has a reserved turn, or waits for one.
@@ -17,19 +17,19 @@ pub(super) struct Turns {
 }
 
 /// A turn, until it is dropped.
-pub(super) struct Turn {
+pub(crate) struct Turn {
     _permit: OwnedSemaphorePermit,
     _of_holder: Option<OwnedSemaphorePermit>,
 }
 
 impl Turns {
-    pub(super) fn new(shared_count: usize, reserved_count: usize) -> Arc<Self> {
+    pub(crate) fn new(shared_count: usize, reserved_count: usize) -> Arc<Self> {
         let [shared, reserved] = [shared_count, reserved_count].map(|count| Arc::new(Semaphore::new(count)));
         Arc::new(Self { shared, reserved, of_holders: Mutex::default() })
     }
 
     /// Waits for a turn of either kind. Cancel-safe.
-    pub(super) async fn acquire(&self, holder: Holder) -> Turn {
+    pub(crate) async fn acquire(&self, holder: Holder) -> Turn {
         let reserved = async {
             let of_holder = permit(self.of_holder(holder)).await;
             Turn { _permit: permit(Arc::clone(&self.reserved)).await, _of_holder: Some(of_holder) }

@@ -80,10 +80,14 @@ impl Field for ListenerProtocol {
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         let got: u8 = reader.read(what)?;
-        Self::from_repr(got.into()).ok_or_else(|| reader.unknown(what, "0 to 3", got))
+        match Self::from_repr(got.into()) {
+            Some(protocol) if protocol.is_registered() => Ok(protocol),
+            _ => Err(reader.unknown(what, "0 to 3", got)),
+        }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
+        assert!(self.is_registered(), "older nodes cannot decode the protocol {self:?}");
         out.push(*self as u8);
     }
 }

@@ -30,7 +30,7 @@ pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
 pub use crate::security::authorizer::{Authorizer, Denial};
 pub use crate::security::keys::Keys;
-pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
+pub use crate::security::logins::{AuthenticationOrigin, ClientCertificate, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
 pub use crate::security::violations::MissingSecurity;
 pub use crate::services::comparisons::{NodeDifference, VerificationOptions, VerificationReport};
@@ -50,6 +50,7 @@ pub use crate::shard::meter::RATE_WINDOW_S;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
 pub use crate::shard::status::ShardStatus;
 
+use crate::config::descriptors::DescriptorBudget;
 use crate::net::addresses::Addresses;
 
 /// A handle to a broker, for any thread. It exists before recovery begins.
@@ -60,7 +61,7 @@ pub struct BrokerHandle(Arc<SharedState>);
 struct SharedState {
     addresses: Addresses,
     security: Arc<Security>,
-    admin_connections_max: usize,
+    descriptors: DescriptorBudget,
     shards: OnceLock<Vec<ShardHandle>>,
     is_stopping: AtomicBool,
 }
@@ -89,7 +90,12 @@ impl BrokerHandle {
 
     /// Returns how many connections the admin server may have: its part of the limit of open files.
     pub fn admin_connections_max(&self) -> usize {
-        self.0.admin_connections_max
+        self.0.descriptors.admin_connections
+    }
+
+    /// Returns how many connections the listener for applications may have.
+    pub fn http_connections_max(&self) -> usize {
+        self.0.descriptors.http_connections
     }
 
     /// Returns the current phase.
@@ -108,9 +114,9 @@ impl BrokerHandle {
         self.0.shards.get().map_or(&[], Vec::as_slice)
     }
 
-    pub(crate) fn new(addresses: Addresses, security: Arc<Security>, admin_connections_max: usize) -> Self {
+    pub(crate) fn new(addresses: Addresses, security: Arc<Security>, descriptors: DescriptorBudget) -> Self {
         let is_stopping = AtomicBool::new(false);
-        Self(Arc::new(SharedState { addresses, security, admin_connections_max, shards: OnceLock::new(), is_stopping }))
+        Self(Arc::new(SharedState { addresses, security, descriptors, shards: OnceLock::new(), is_stopping }))
     }
 
     /// Publishes the shards. Call it once, when the listeners of all shards are open.
@@ -131,8 +137,9 @@ mod tests {
     #[test]
     fn a_broker_starts_then_serves_then_stops() {
         let native = ([127, 0, 0, 1], 0).into();
-        let addresses = Addresses { native, shards: Vec::new(), kafka: None, admin: None, listeners: Vec::new() };
-        let broker = BrokerHandle::new(addresses, Arc::default(), 1);
+        let addresses =
+            Addresses { native, shards: Vec::new(), kafka: None, admin: None, http: None, listeners: Vec::new() };
+        let broker = BrokerHandle::new(addresses, Arc::default(), DescriptorBudget::UNLIMITED);
         assert_eq!(broker.phase(), Phase::Starting);
         broker.mark_serving(Vec::new());
         assert_eq!(broker.phase(), Phase::Serving);

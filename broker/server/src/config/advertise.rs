@@ -59,6 +59,7 @@ impl BrokerConfig {
             (ListenerProtocol::Kafka, self.kafka),
             (ListenerProtocol::Admin, self.admin),
             (ListenerProtocol::Peer, self.cluster.peer),
+            (ListenerProtocol::Http, self.http),
         ];
         let first = first.into_iter().filter_map(|(protocol, bind)| Some((protocol.name(), protocol, bind?)));
         let more = self.listeners.iter().map(|more| (more.name.as_str(), more.protocol, more.bind));
@@ -106,6 +107,7 @@ impl BrokerConfig {
             ListenerProtocol::Kafka => self.kafka.as_mut(),
             ListenerProtocol::Admin => self.admin.as_mut(),
             ListenerProtocol::Peer => self.cluster.peer.as_mut(),
+            ListenerProtocol::Http => self.http.as_mut(),
         };
         first.expect("a planned listener has an address")
     }
@@ -130,7 +132,7 @@ impl BrokerConfig {
         match listener.protocol {
             ListenerProtocol::Native => self.shards.into(),
             ListenerProtocol::Peer => self.peer_port_offsets().pop().unwrap_or(0),
-            ListenerProtocol::Kafka | ListenerProtocol::Admin => 0,
+            ListenerProtocol::Kafka | ListenerProtocol::Admin | ListenerProtocol::Http => 0,
         }
     }
 
@@ -176,10 +178,12 @@ impl BrokerConfig {
     /// Checks the names of the listeners and the advertised addresses.
     pub(crate) fn check_listeners(&self) -> Result<(), ImpossibleSetting> {
         let mut names: Vec<&str> = vec!["native", "kafka", "admin", "peer", RESERVED];
+        // Version 0.1.0 allowed this name for other listeners, so it is only taken if it is in use.
+        names.extend(self.http.map(|_| ListenerProtocol::Http.name()));
         for listener in &self.listeners {
             let key = listener.protocol.name();
             let name = listener.name.as_str();
-            if matches!(listener.protocol, ListenerProtocol::Admin | ListenerProtocol::Peer) {
+            if !matches!(listener.protocol, ListenerProtocol::Kafka | ListenerProtocol::Native) {
                 return impossible(key, format!("only one {key} listener is allowed; remove `{name}`"));
             }
             if name.is_empty()

@@ -18,7 +18,7 @@ use ouzel_transactions::TransactionConfig;
 
 use crate::config::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan, is_on_one_host};
 use crate::config::declared_topics::DeclaredTopic;
-use crate::config::descriptors::DescriptorNeeds;
+use crate::config::descriptors::{DescriptorNeeds, http_connections_max};
 use crate::config::host_size::HostSize;
 use crate::config::remote::RemoteConfig;
 use crate::config::setup::{ClientLimits, ClusterConfig, ShardSetup};
@@ -61,6 +61,8 @@ pub struct BrokerConfig {
     pub kafka: Option<SocketAddr>,
     /// Address of the admin HTTP server; `None` for no such server.
     pub admin: Option<SocketAddr>,
+    /// Address of the HTTP listener for applications; `None` for no such listener.
+    pub http: Option<SocketAddr>,
     /// Additional listeners.
     pub listeners: Vec<ListenerConfig>,
     /// Further addresses on which the listener with this name accepts connections, on the same ports.
@@ -150,6 +152,7 @@ impl BrokerConfig {
             native: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9192),
             kafka: None,
             admin: None,
+            http: None,
             listeners: Vec::new(),
             extra_hosts: Vec::new(),
             advertised: Vec::new(),
@@ -379,7 +382,7 @@ impl BrokerConfig {
         let sockets = |listener: &ListenerPlan| match listener.protocol {
             ListenerProtocol::Native | ListenerProtocol::Kafka => 2,
             ListenerProtocol::Peer => 1,
-            ListenerProtocol::Admin => 0,
+            ListenerProtocol::Admin | ListenerProtocol::Http => 0,
         };
         let listening: usize = self.planned_listeners().iter().map(sockets).sum();
         let store = self.store_config();
@@ -390,6 +393,7 @@ impl BrokerConfig {
             segments_max: store.segment_descriptors_max(),
             has_peers: self.cluster.peer.is_some(),
             has_bucket: self.remote.url.is_some(),
+            http_connections_max: if self.http.is_some() { http_connections_max(self.memory_bytes_max) } else { 0 },
         }
     }
 
@@ -514,6 +518,7 @@ mod tests {
                 BrokerConfig { admin: Some(SocketAddr::from(([0, 0, 0, 0], 9192))), ..good.clone() },
                 "`admin`: port 9192",
             ),
+            (BrokerConfig { http: Some(SocketAddr::from(([0, 0, 0, 0], 9193))), ..good.clone() }, "`http`: port 9193"),
             (
                 BrokerConfig {
                     kafka: Some(SocketAddr::from(([127, 0, 0, 1], 9092))),

@@ -49,6 +49,8 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// One `host:port`.
     Address,
+    /// One `host:port`, only a port, or `none`.
+    OptionalAddress,
     /// One `host:port`, and further ones with names.
     Listeners,
     /// Addresses of other nodes, separated by commas, or `none`.
@@ -198,8 +200,14 @@ const OF_BROKERS: &[Setting] = &[
             "just below the native port, to avoid the shard ports; on loopback unless the node has a token and \
              advertises a non-loopback host",
         ),
+    Setting::of_node("http", Kind::OptionalAddress, "none")
+        .explain(
+            "Address of the HTTP listener for applications, which serves the schema registry; a port alone, like 8081, \
+             listens on the Kafka listener's address",
+        )
+        .why("a node opens no port that you don't use"),
     Setting::of_node("admin.hosts", text("names, separated by commas", "host names, or none"), "none")
-        .explain("Additional host names that the console and the JSON API accept, such as an ingress's")
+        .explain("Additional host names that the console, the JSON API and `http` accept, such as an ingress's")
         .why("unknown host names are rejected to prevent DNS rebinding attacks"),
     Setting::of_node("schema.registry.url", Kind::Url, "none")
         .explain("Confluent-compatible schema registry that the console uses to decode Avro, Protobuf and JSON records")

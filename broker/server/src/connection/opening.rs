@@ -5,13 +5,12 @@ use std::io;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_protocol::access::ANONYMOUS_USER;
 use ouzel_runtime::{PoolBuf, Socket, timeout_at};
 use ouzel_security::rustls::{Connection, ServerConnection};
-use ouzel_security::server::certificate;
 use ouzel_security::server::listener::ClientAuth;
 use ouzel_security::server::login::Identity;
 use ouzel_security::tls::{NODE_NAME, explain_at_broker};
@@ -23,15 +22,10 @@ use crate::net::tls_stream::{TlsStream, tls_error};
 use crate::net::transport::{Transport, first_bytes};
 use crate::requests::wire_protocol::WireProtocol;
 use crate::security::concessions::WithoutTls;
-use crate::security::logins::AuthenticationOrigin;
+use crate::security::logins::{ClientCertificate, TLS_MECHANISM};
 use crate::security::node_security::Security;
 use crate::security::shown_ca::ShownCa;
 use crate::shard::state::ShardState;
-
-/// The name of an authentication by a certificate in the audit log.
-const MECHANISM: &str = "TLS";
-/// Longest session by a certificate, in seconds. A certificate may name the year 9999, which the clock cannot hold.
-const LIFETIME_S_MAX: i64 = 10 * 365 * 24 * 3600;
 
 /// A connection whose frames can be read.
 pub(crate) struct Opening {
@@ -55,13 +49,6 @@ impl Negotiated {
     }
 }
 
-/// A client certificate that rustls has verified, and that names a user.
-struct ClientCertificate {
-    identity: Identity,
-    serial: String,
-    lifetime: Duration,
-}
-
 /// Opens a connection. A node with a token gives it a `handshake_permit`. Returns `None` if the connection has failed,
 /// took too long, or the broker stops. A failure of TLS is in the audit log then.
 pub(crate) async fn open(
@@ -83,7 +70,7 @@ pub(crate) async fn open(
         negotiated
             .ok()?
             .inspect_err(|error| match tls_error(error) {
-                Some(error) => state.security.login_failed(peer, "", MECHANISM, None, &explain_at_broker(error)),
+                Some(error) => state.security.login_failed(peer, "", TLS_MECHANISM, None, &explain_at_broker(error)),
                 None => tracing::debug!(shard = state.index.0, %peer, %error, "connection closed"),
             })
             .ok()?
@@ -98,10 +85,9 @@ pub(crate) async fn open(
     if is_anonymous && certificate.is_none() {
         gate.log_in(Identity { user: ANONYMOUS_USER.to_owned(), credential: None, expiry: None }, None);
     }
-    if let Some(ClientCertificate { identity, serial, lifetime }) = certificate {
-        let origin = AuthenticationOrigin { address: peer, client_id: "", mechanism: MECHANISM, port: protocol.into() };
-        state.security.logged_in_with(origin, &identity.user, &format!("certificate {serial}"));
-        gate.log_in_by_certificate(identity, lifetime);
+    if let Some(certificate) = certificate {
+        state.security.logged_in_by_certificate(peer, protocol.into(), &certificate);
+        gate.log_in_by_certificate(certificate.identity, certificate.lifetime);
     }
     Some(Opening { transport, first, gate })
 }
@@ -138,22 +124,5 @@ async fn negotiate(security: &Arc<Security>, listener: &str, socket: Socket) -> 
 /// Returns the client's certificate. A client without one, or with one that names no user, can use SASL.
 fn certificate_of(security: &Security, stream: &TlsStream) -> Option<ClientCertificate> {
     let session = stream.session.borrow();
-    let (own, issuers) = session.peer_certificates()?.split_first()?;
-    let subject = certificate::subject(own)?;
-    let identity = match security.config.mapping_rules.user(&subject) {
-        Some(user) => Identity::external(user, None).map_err(|error| error.to_string()),
-        None => Err("no rule in ssl.principal.mapping.rules matches the subject".to_owned()),
-    };
-    let identity = identity
-        .inspect_err(|reason| {
-            security.login_failed(unmapped(stream.socket.peer()), "", MECHANISM, Some(&subject), reason)
-        })
-        .ok()?;
-
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-    // An issuer that has already expired cannot be part of the verified path.
-    let of_issuers = issuers.iter().filter_map(|issuer| certificate::expiry(issuer)).filter(|expiry| *expiry >= now);
-    let expiry = of_issuers.fold(certificate::expiry(own)?, i64::min);
-    let lifetime = Duration::from_secs((expiry - now).clamp(0, LIFETIME_S_MAX).cast_unsigned());
-    Some(ClientCertificate { identity, serial: certificate::serial(own)?, lifetime })
+    security.client_certificate(unmapped(stream.socket.peer()), session.peer_certificates()?)
 }

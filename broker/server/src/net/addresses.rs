@@ -1,7 +1,7 @@
 //! Describes a node's listeners after they have been bound: their addresses, and the sockets that each shard accepts
 //! on.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 
 use ouzel_broker_core::{Endpoint, ListenerProtocol, Registration};
 use ouzel_protocol::DirectoryId;
@@ -20,6 +20,8 @@ pub struct Addresses {
     pub kafka: Option<SocketAddr>,
     /// Address of the admin HTTP server.
     pub admin: Option<SocketAddr>,
+    /// Address of the HTTP listener for applications.
+    pub http: Option<SocketAddr>,
     /// Every listener, including the ones above.
     pub listeners: Vec<BoundListener>,
 }
@@ -35,11 +37,9 @@ impl Addresses {
 
     /// Returns the entry of this node in the metadata of its cluster.
     pub fn registration(&self, directory_id: DirectoryId, rack: Option<String>) -> Registration {
-        Registration {
-            directory_id,
-            rack,
-            endpoints: self.listeners.iter().map(|listener| listener.endpoint.clone()).collect(),
-        }
+        let endpoints = self.listeners.iter().map(|listener| &listener.endpoint);
+        let endpoints = endpoints.filter(|endpoint| endpoint.protocol.is_registered()).cloned().collect();
+        Registration { directory_id, rack, endpoints }
     }
 }
 
@@ -50,6 +50,15 @@ pub struct BoundListener {
     pub bound: SocketAddr,
     /// Address that clients are told.
     pub endpoint: Endpoint,
+}
+
+/// The listening sockets that the admin server takes over. A listener has one for each of its addresses.
+#[derive(Debug, Default)]
+pub struct HttpSockets {
+    /// The sockets of the admin port.
+    pub admin: Vec<TcpListener>,
+    /// The sockets of the listener for applications.
+    pub http: Vec<TcpListener>,
 }
 
 /// A listening socket of one shard.

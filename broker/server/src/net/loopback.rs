@@ -102,7 +102,7 @@ mod tests {
         };
         let listeners =
             vec![listener(ListenerProtocol::Peer, peer, 9), listener(ListenerProtocol::Kafka, kafka, kafka_port)];
-        Addresses { native: listeners[0].bound, shards: Vec::new(), kafka: None, admin: None, listeners }
+        Addresses { native: listeners[0].bound, shards: Vec::new(), kafka: None, admin: None, http: None, listeners }
     }
 
     fn cluster(nodes: &[Addresses]) -> MetadataImage {

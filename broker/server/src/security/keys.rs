@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use ouzel_broker_core::ListenerProtocol;
 use ouzel_security::rustls::ServerConfig;
 use ouzel_security::rustls::pki_types::CertificateDer;
 use ouzel_security::rustls::sign::CertifiedKey;
@@ -34,6 +35,8 @@ pub struct Keys {
     pub(super) token_ca: String,
     /// TLS for the admin server. It asks for no certificate, because browsers would ask their users for one.
     pub admin: Arc<ServerConfig>,
+    /// TLS for the HTTP listener for applications.
+    pub http: Arc<ServerConfig>,
     pub(super) files: CertificateFiles,
     pub(crate) links: LinkTls,
     pub(crate) built_in: BuiltInUsers,
@@ -99,8 +102,10 @@ impl KeySources {
         let clients_in_test = of_kept_ca.is_some().then(|| ClientListenerTls::new(&of_token, &client_cas));
         let certificates = Certificates { issued: Arc::clone(&issued), own: own.or(of_kept_ca) };
         let clients = ClientListenerTls::new(&certificates, &client_cas);
+        let http_client_auth = self.config.client_auth.get(ListenerProtocol::Http.name()).copied().unwrap_or_default();
         Ok(Keys {
             admin: clients.config(ClientAuth::None),
+            http: clients.config(http_client_auth),
             clients,
             clients_in_test,
             shown_ca: keyring.ca().fingerprint(),

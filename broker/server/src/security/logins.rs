@@ -4,12 +4,14 @@
 use std::fmt::Display;
 use std::hash::BuildHasher;
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use ouzel_broker_core::limits::ACCESS_NAME_BYTES_MAX;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::access::{ADMIN_USER, ANONYMOUS_USER, TOKEN_USER, USER_PREFIX};
 use ouzel_security::Token;
+use ouzel_security::rustls::pki_types::CertificateDer;
+use ouzel_security::server::certificate;
 use ouzel_security::server::login::Identity;
 
 use crate::security::audit::AuditLine;
@@ -19,6 +21,10 @@ use crate::security::node_security::{Security, SecurityMode};
 
 /// The reason that a client is given when it is not told whether its password was correct.
 pub const TOO_MANY_FAILURES: &str = "too many failed authentication attempts from this address";
+/// The name of an authentication by a certificate in the audit log.
+pub(crate) const TLS_MECHANISM: &str = "TLS";
+/// Longest session by a certificate, in seconds. A certificate may name the year 9999, which the clock cannot hold.
+const LIFETIME_S_MAX: i64 = 10 * 365 * 24 * 3600;
 
 /// The place and the way of an authentication.
 #[derive(Clone, Copy, Debug)]
@@ -29,11 +35,49 @@ pub struct AuthenticationOrigin<'a> {
     pub client_id: &'a str,
     /// The name of the mechanism.
     pub mechanism: &'static str,
-    /// `kafka`, `native`, `admin` or `peer`.
+    /// `kafka`, `native`, `admin`, `http` or `peer`.
     pub port: &'static str,
 }
 
+/// A client certificate that rustls has verified, and that names a user.
+#[derive(Debug)]
+pub struct ClientCertificate {
+    /// The user that its subject maps to.
+    pub identity: Identity,
+    /// The time until it or one of its issuers expires.
+    pub lifetime: Duration,
+    serial: String,
+}
+
 impl Security {
+    /// Maps a verified chain of certificates to a user. If it names none, this records a failure and returns `None`,
+    /// and the client can still authenticate in another way.
+    pub fn client_certificate(&self, address: SocketAddr, chain: &[CertificateDer<'_>]) -> Option<ClientCertificate> {
+        let (own, issuers) = chain.split_first()?;
+        let subject = certificate::subject(own)?;
+        let identity = match self.config.mapping_rules.user(&subject) {
+            Some(user) => Identity::external(user, None).map_err(|error| error.to_string()),
+            None => Err("no rule in ssl.principal.mapping.rules matches the subject".to_owned()),
+        };
+        let identity = identity
+            .inspect_err(|reason| self.login_failed(address, "", TLS_MECHANISM, Some(&subject), reason))
+            .ok()?;
+
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        // An issuer that has already expired cannot be part of the verified path.
+        let of_issuers =
+            issuers.iter().filter_map(|issuer| certificate::expiry(issuer)).filter(|expiry| *expiry >= now);
+        let expiry = of_issuers.fold(certificate::expiry(own)?, i64::min);
+        let lifetime = Duration::from_secs((expiry - now).clamp(0, LIFETIME_S_MAX).cast_unsigned());
+        Some(ClientCertificate { identity, lifetime, serial: certificate::serial(own)? })
+    }
+
+    /// Records an authentication with a certificate.
+    pub fn logged_in_by_certificate(&self, address: SocketAddr, port: &'static str, certificate: &ClientCertificate) {
+        let origin = AuthenticationOrigin { address, client_id: "", mechanism: TLS_MECHANISM, port };
+        self.logged_in_with(origin, &certificate.identity.user, &format!("certificate {}", certificate.serial));
+    }
+
     /// Counts a checked password. Returns the pause before the client may learn whether it is right. Returns `None` if
     /// the client must not learn that.
     pub(crate) fn verdict_pause(&self, client: IpAddr, user: &str, is_right: bool) -> Option<Duration> {

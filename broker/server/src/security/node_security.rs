@@ -223,7 +223,7 @@ impl Security {
             let progress = self.with_directory(|directory| exchange.step(message, directory));
             return Some((exchange, progress));
         }
-        let attempt = async || {
+        let attempt = || {
             let security = Arc::clone(self);
             let mut exchange = exchange.clone();
             let message = message.to_vec();
@@ -231,7 +231,6 @@ impl Security {
                 let progress = security.with_directory(|directory| exchange.step(&message, directory));
                 (exchange, progress)
             })
-            .await
         };
         let first = attempt().await?;
         if first.0.refusal() != Some(&AuthenticationError::UnknownKey) {
@@ -263,6 +262,27 @@ impl Security {
             (verdict, pause)
         })
         .await
+    }
+
+    /// Checks a bearer token that was sent over HTTP, in the same way as for OAUTHBEARER. Returns `None` if too many
+    /// clients are waiting. Cancel-safe.
+    pub async fn check_bearer(
+        self: &Arc<Self>,
+        client: IpAddr,
+        token: &str,
+    ) -> Option<Result<Identity, AuthenticationError>> {
+        if self.config.bearer.is_none() {
+            return Some(Err(AuthenticationError::InvalidBearer("needs sasl.oauthbearer.jwks.endpoint.url")));
+        }
+
+        let message = format!("n,,\x01auth=Bearer {token}\x01\x01");
+        let (exchange, progress) = self.step(client, Exchange::new(Mechanism::OauthBearer), message.as_bytes()).await?;
+        let barred_users = &self.config.concessions.other_listeners.barred_users;
+        Some(match progress {
+            Ok(Progress::Success(identity, _)) if !barred_users.contains(&identity.user) => Ok(identity),
+            Ok(Progress::Success(..)) => Err(AuthenticationError::UnknownUser),
+            _ => Err(exchange.refusal().cloned().unwrap_or(AuthenticationError::Malformed)),
+        })
     }
 
     fn with_directory<R>(&self, work: impl FnOnce(&Directory<'_>) -> R) -> R {

@@ -16,7 +16,7 @@ use crate::limits::{
     ADMIN_UNACKNOWLEDGED_TIME_MAX, KEEPALIVE_EVERY_S, KEEPALIVE_PROBES, KEEPALIVE_S, LISTEN_BACKLOG, PORT_RETRY_MS,
     PORT_WAIT_MS_MAX, UNSENT_BYTES_MAX,
 };
-use crate::net::addresses::{Addresses, BoundListener, ShardListener};
+use crate::net::addresses::{Addresses, BoundListener, HttpSockets, ShardListener};
 use crate::requests::wire_protocol::WireProtocol;
 use crate::startup::error::StartError;
 
@@ -26,8 +26,7 @@ pub(crate) struct BoundSockets {
     pub(crate) addresses: Addresses,
     /// The sockets of each shard, by index.
     pub(crate) shards: Vec<Vec<ShardListener>>,
-    /// One socket for each address of the admin listener, if there is one.
-    pub(crate) admin: Vec<TcpListener>,
+    pub(crate) http_sockets: HttpSockets,
 }
 
 /// Binds all listeners, or returns the reason why one cannot be bound. Waits a while for ports that are in use, because
@@ -60,10 +59,11 @@ pub(crate) fn bind_with(
             ListenerProtocol::Native => binding.native(listen, planned)?,
             ListenerProtocol::Kafka => binding.kafka(listen, planned, wants_both)?,
             ListenerProtocol::Admin => binding.admin(planned)?,
+            ListenerProtocol::Http => binding.http(planned, wants_both)?,
             ListenerProtocol::Peer => binding.peer(listen, planned, &config.peer_port_offsets())?,
         }
     }
-    let Binding { listeners, own, shards, admin } = binding;
+    let Binding { listeners, own, shards, http_sockets } = binding;
     let first = |protocol| {
         let mut of_protocol = listeners.iter().filter(|listener| listener.endpoint.protocol == protocol);
         of_protocol.next().map(|listener| listener.bound)
@@ -73,9 +73,10 @@ pub(crate) fn bind_with(
         shards: own,
         kafka: first(ListenerProtocol::Kafka),
         admin: first(ListenerProtocol::Admin),
+        http: first(ListenerProtocol::Http),
         listeners,
     };
-    Ok(BoundSockets { addresses, shards, admin })
+    Ok(BoundSockets { addresses, shards, http_sockets })
 }
 
 /// The sockets that are bound so far.
@@ -85,7 +86,7 @@ struct Binding {
     /// Address of each shard, for the first native listener.
     own: Vec<SocketAddr>,
     shards: Vec<Vec<ShardListener>>,
-    admin: Vec<TcpListener>,
+    http_sockets: HttpSockets,
 }
 
 impl Binding {
@@ -163,22 +164,24 @@ impl Binding {
     }
 
     fn admin(&mut self, planned: ListenerPlan) -> Result<(), StartError> {
-        let bound = self.admin_socket(&planned.name, planned.bind)?;
-        for &host in &planned.extra_hosts {
-            self.admin_socket(&planned.name, SocketAddr::new(host, bound.port()))?;
-        }
+        let (bound, sockets) = listen_for_http_on_all(&planned)?;
+        self.http_sockets.admin = sockets;
         self.add(planned, bound, Vec::new());
         Ok(())
     }
 
-    /// Binds one address of the admin listener. Returns it with the port that was bound.
-    fn admin_socket(&mut self, name: &str, address: SocketAddr) -> Result<SocketAddr, StartError> {
-        let socket = listen(name, address, false)?;
-        // Unlike the shards, the admin server does not watch the progress of its responses itself.
-        let timeout_set = SockRef::from(&socket).set_tcp_user_timeout(Some(ADMIN_UNACKNOWLEDGED_TIME_MAX));
-        let bound = local(name, timeout_set.and_then(|()| socket.local_addr()), address)?;
-        self.admin.push(socket);
-        Ok(bound)
+    /// Binds the listener for applications. Like Kafka clients, they may resolve `localhost` to either address family.
+    fn http(&mut self, planned: ListenerPlan, wants_both: bool) -> Result<(), StartError> {
+        let (bound, mut sockets) = listen_for_http_on_all(&planned)?;
+        let other = other_loopback(bound).filter(|other| !planned.extra_hosts.contains(&other.ip()));
+        match other.map(|other| listen_for_http(&planned.name, other)) {
+            Some(Err(error @ StartError::PortInUse { .. })) if wants_both => return Err(error),
+            Some(Ok((_, socket))) => sockets.push(socket),
+            Some(Err(_)) | None => {}
+        }
+        self.http_sockets.http = sockets;
+        self.add(planned, bound, Vec::new());
+        Ok(())
     }
 
     /// Gives each shard its socket for the listener that [`Self::add`] adds next.
@@ -229,6 +232,25 @@ fn shared(
         listeners.push(listener);
     }
     Ok((address, listeners))
+}
+
+/// Binds every address of a listener that the admin server serves. Returns the first, with the port that was bound.
+fn listen_for_http_on_all(planned: &ListenerPlan) -> Result<(SocketAddr, Vec<TcpListener>), StartError> {
+    let (bound, first) = listen_for_http(&planned.name, planned.bind)?;
+    let mut sockets = vec![first];
+    for &host in &planned.extra_hosts {
+        let (_, socket) = listen_for_http(&planned.name, SocketAddr::new(host, bound.port()))?;
+        sockets.push(socket);
+    }
+    Ok((bound, sockets))
+}
+
+fn listen_for_http(name: &str, address: SocketAddr) -> Result<(SocketAddr, TcpListener), StartError> {
+    let socket = listen(name, address, false)?;
+    // Unlike the shards, the admin server does not watch the progress of its responses itself.
+    let timeout_set = SockRef::from(&socket).set_tcp_user_timeout(Some(ADMIN_UNACKNOWLEDGED_TIME_MAX));
+    let bound = local(name, timeout_set.and_then(|()| socket.local_addr()), address)?;
+    Ok((bound, socket))
 }
 
 /// Returns the wanted `address` with the port that was bound. A wildcard keeps the family in which it was given.
@@ -311,6 +333,17 @@ mod tests {
             assert_eq!(bound, [addresses.native, *own]);
             assert_ne!(own.port(), 0);
         }
+    }
+
+    #[test]
+    fn the_http_listener_is_not_registered_because_older_nodes_cannot_decode_it() {
+        let any = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
+        let bound = bind(&BrokerConfig { admin: any, http: any, ..config(0) }).expect("ephemeral ports are free");
+        assert_eq!(bound.addresses.http, bound.http_sockets.http[0].local_addr().ok());
+
+        let registration = bound.addresses.registration(ouzel_protocol::DirectoryId(1), None);
+        let protocols = Vec::from_iter(registration.endpoints.iter().map(|endpoint| endpoint.protocol));
+        assert_eq!(protocols, [ListenerProtocol::Native, ListenerProtocol::Admin]);
     }
 
     #[test]

@@ -37,9 +37,9 @@ fn start(data_dir: &Path) -> (RunningBroker, SocketAddr) {
 fn the_broker_is_ready_only_between_its_recovery_and_its_stop() {
     let directory = directory();
     // Recovery begins after this closure has returned.
-    let started = Broker::start(with_admin(directory.path()), |listeners, config, handle| {
-        let admin = listeners[0].local_addr()?;
-        let server = AdminServer::start(listeners, config, handle)?;
+    let started = Broker::start(with_admin(directory.path()), |sockets, config, handle| {
+        let admin = sockets.admin[0].local_addr()?;
+        let server = AdminServer::start(sockets, config, handle)?;
         let first = http::get(admin, "/ready");
         assert_eq!(first.status, 503, "{}", first.body);
         assert!(first.json()["why"].as_str().is_some_and(|why| why.contains("is recovering")), "{}", first.body);

@@ -4,6 +4,7 @@
 pub(crate) mod args;
 mod format;
 mod member;
+mod own_subjects;
 mod ranges;
 mod schemas;
 mod waiting;
@@ -56,12 +57,12 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     check_queue(args)?;
     worker::warn_of_pipe(args, json);
     let format = Format::new(args, json, std::io::stdout().is_terminal())?;
-    let schemas = args.schema_registry.as_deref().map(|url| Schemas::new(url, json)).transpose()?;
     let progress = Progress::default();
     let mut printer =
-        Printer { args, format, schemas, output: Output::new(), progress: &progress, sampled_at: Instant::now() };
+        Printer { args, format, schemas: None, output: Output::new(), progress: &progress, sampled_at: Instant::now() };
     let end = block_on(async {
         let client = connect_from(&args.broker, args.rack.clone()).await?;
+        printer.schemas = Schemas::open(args, json).await?;
         // A member would wait for a missing topic, but its name is probably misspelt.
         let topics = selection.existing(&client.admin()).await?;
         let mut source = match (&args.group, &args.queue) {

@@ -3,6 +3,7 @@
 
 pub(crate) mod args;
 mod dead_letter;
+mod encoder;
 mod input;
 mod lines;
 mod sink;
@@ -23,6 +24,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::args::{InputFormat, ProduceArgs};
+use self::encoder::Encoder;
 use self::input::{Input, name_of, unit_of};
 use self::lines::split_key;
 use self::sink::Sink;
@@ -82,6 +84,7 @@ async fn send(args: &ProduceArgs, json: bool) -> Result<SentTotals> {
     let topic = client.admin().describe_topic(args.topic()).await?;
     let count = u32::try_from(topic.partitions.len())?;
     check_partitions(&topic.name, count, args.partition.as_slice())?;
+    let mut encoder = Encoder::open(args).await?;
     let limit = topic.configs.iter().find(|(key, ..)| key == "max.message.bytes");
     let limit = limit.and_then(|(_, value, _)| value.parse().ok()).unwrap_or(BATCH_BYTES_MAX);
     let config = ProducerConfig::default()
@@ -95,15 +98,25 @@ async fn send(args: &ProduceArgs, json: bool) -> Result<SentTotals> {
         .buffer_bytes(ProducerConfig::default().buffer_bytes.max(limit));
     match &args.transactional_id {
         Some(id) => {
-            in_transaction(&client, id, config, async |sink| deliver(args, sink, count, limit, json).await).await
+            in_transaction(&client, id, config, async |sink| {
+                deliver(args, sink, &mut encoder, count, limit, json).await
+            })
+            .await
         }
-        None => deliver(args, Sink::Plain(client.producer(config)?), count, limit, json).await,
+        None => deliver(args, Sink::Plain(client.producer(config)?), &mut encoder, count, limit, json).await,
     }
 }
 
 /// Sends all records, and reports progress, offsets and the first refusal. The topic has `count` partitions, and
 /// `limit` is its largest batch.
-async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usize, json: bool) -> Result<SentTotals> {
+async fn deliver(
+    args: &ProduceArgs,
+    producer: Sink<'_>,
+    encoder: &mut Encoder,
+    count: u32,
+    limit: usize,
+    json: bool,
+) -> Result<SentTotals> {
     let bar = progress_bar(args);
     let (refusals, mut refused) = mpsc::channel(1);
     let (deliveries, unprinted) = mpsc::channel(UNPRINTED_MAX);
@@ -112,7 +125,7 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usiz
         biased;
         Some(refusal) = refused.recv() => Err(refusal),
         loss = until_loss(&producer) => Ok(Err(loss.into())),
-        sent = send_records(args, &producer, count, &bar, refusals, deliveries) => Ok(sent),
+        sent = send_records(args, &producer, encoder, count, &bar, refusals, deliveries) => Ok(sent),
         () = report_stalls(&producer, &bar, json) => unreachable!("it never returns"),
     };
     bar.finish_and_clear();
@@ -143,6 +156,7 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usiz
 async fn send_records(
     args: &ProduceArgs,
     producer: &Sink<'_>,
+    encoder: &mut Encoder,
     count: u32,
     bar: &ProgressBar,
     refusals: mpsc::Sender<RefusedLine>,
@@ -159,11 +173,20 @@ async fn send_records(
     while input.next(&mut line).await? {
         let number = sent.records + 1;
         let record = match record_of(args, blank.clone(), &line, count) {
+            Ok(record) if encoder.is_used() => encoder.encode(record).await,
+            other => other,
+        };
+        let record = match record {
             Ok(record) => record,
             Err(fault) => {
                 // The producer delivers the lines before this one, then the command fails.
                 producer.flush().await?;
-                let before = unless_aborted(args, format!("; the {} before it were sent", sent.records));
+                let before = match sent.records {
+                    0 => "; nothing was sent".to_owned(),
+                    1 => "; the record before it was sent".to_owned(),
+                    records => format!("; the {records} records before it were sent"),
+                };
+                let before = unless_aborted(args, before);
                 bail!("{} {fault}{before}", name_of(args, number));
             }
         };
@@ -193,7 +216,7 @@ async fn send_records(
 /// Returns the record of a line, for a topic with `count` partitions. An error continues the name of the line.
 fn record_of<'a>(args: &ProduceArgs, blank: Record<'a>, line: &'a [u8], count: u32) -> Result<Record<'a>> {
     if let Some(format) = args.format {
-        let parsed = JsonRecord::parse(line)
+        let parsed = JsonRecord::parse(line, args.schemas.encoded_fields())
             .map_err(|fault| anyhow!("is not a record in the format of `ouzel consume --format json`: {fault}"))?;
         let keeps_partition = args.partition.is_none() && !args.repartition;
         let JsonRecord { partition, timestamp, key, value, headers } = match format {

@@ -51,6 +51,7 @@ Examples:
   ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
                                                           run one node of a three-node cluster
   ouzel serve --topics orders:6,prices:3:1:compact        create these topics if they are missing
+  ouzel serve --http 8081                                 also serve the schema registry
   ouzel serve --config /etc/ouzel/ouzel.toml
   ouzel serve --config server.properties --insecure       reuse a Kafka broker's configuration
   ouzel doctor --data-dir /var/lib/ouzel                  check the host before the first start")]
@@ -218,8 +219,9 @@ fn ready(broker: &RunningBroker, stop_with_stdin: bool, json: bool) {
 
 /// Returns the ready line as JSON.
 fn as_json(addresses: &Addresses) -> Value {
-    let Addresses { native, shards, kafka, admin, .. } = addresses;
-    json!({ "kafka": kafka, "native": native, "admin": admin, "shards": shards.len(), "peer": addresses.peer() })
+    let Addresses { native, shards, kafka, admin, http, .. } = addresses;
+    let peer = addresses.peer();
+    json!({ "kafka": kafka, "native": native, "admin": admin, "http": http, "shards": shards.len(), "peer": peer })
 }
 
 /// Adds a command that helps: one that examines the host, or one that starts without the damaged records.

@@ -27,6 +27,7 @@ impl EffectiveSettings {
         config.listeners = [more_kafka, more_native].concat();
         config.security = self.security_config()?;
         config.admin = Some(self.admin_address(&config)?);
+        config.http = self.http_address(kafka)?;
         let hosts = self.value("admin.hosts").text.split(',').map(str::trim);
         config.admin_hosts = hosts.filter(|name| !["", "none"].contains(name)).map(str::to_owned).collect();
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
@@ -65,6 +66,19 @@ impl EffectiveSettings {
             address.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         Ok(address)
+    }
+
+    /// Returns the address of the listener for applications. They also use Kafka's protocol, so a port without a host
+    /// listens in the same place.
+    fn http_address(&self, kafka: SocketAddr) -> Result<Option<SocketAddr>> {
+        let text = &self.value("http").text;
+        if text == "none" {
+            return Ok(None);
+        }
+        match text.parse() {
+            Ok(port) => Ok(Some(SocketAddr::new(kafka.ip(), port))),
+            Err(_) => self.resolve("http", text).map(Some),
+        }
     }
 
     /// Keeps our own ports off the addresses that Kafka's `listeners` leave out, unless a flag or an `OUZEL_*` variable
@@ -148,11 +162,13 @@ impl EffectiveSettings {
                 "native" => Some(config.native),
                 "kafka" => config.kafka,
                 "admin" => config.admin,
+                "http" => config.http,
                 _ => None,
             };
             // The address of a listener also depends on `advertise`, and on the Kafka listeners that confine it.
             let is_wildcard = text.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
-            let Some(bound) = bound.filter(|_| *source == DEFAULT || is_wildcard) else { return value.shown() };
+            let is_derived = *source == DEFAULT || is_wildcard || text.parse::<u16>().is_ok();
+            let Some(bound) = bound.filter(|_| is_derived) else { return value.shown() };
             let extra = config.extra_hosts_of(key).into_iter().map(|host| SocketAddr::new(host, bound.port()));
             return Vec::from_iter([bound].into_iter().chain(extra).map(|address| address.to_string())).join(" and ");
         }
@@ -293,6 +309,22 @@ mod tests {
     }
 
     #[test]
+    fn an_http_port_without_a_host_listens_where_the_kafka_listener_does() {
+        for (pairs, expected, is_exposed) in [
+            (&[][..], "none", false),
+            (&[("http", "8081")], "127.0.0.1:8081", false),
+            (&[("http", "0"), ("kafka", "10.0.0.2:9092")], "10.0.0.2:0", true),
+            (&[("http", "8081"), ("advertise", "broker.example")], "0.0.0.0:8081", true),
+            (&[("http", "0.0.0.0:8081")], "0.0.0.0:8081", true),
+        ] {
+            let effective = load(pairs);
+            let config = effective.broker_config().expect("possible");
+            assert_eq!(effective.comes_to("http", &config), expected);
+            assert_eq!(effective.exposure(&config).is_some(), is_exposed, "{pairs:?}");
+        }
+    }
+
+    #[test]
     fn only_a_node_that_joins_gets_a_peer_address_by_default() {
         assert_eq!(load(&[("node.id", "3")]).broker_config().expect("possible").cluster.peer, None);
         let pairs = [("node.id", "0"), ("join", "a, [fd00::1]:7"), ("native", "10.0.0.2:9192"), ("rack", "east")];
@@ -361,6 +393,7 @@ mod tests {
         ("kafka", "127.0.0.1:19092"),
         ("native", "127.0.0.1:19192"),
         ("admin", "127.0.0.1:19191"),
+        ("http", "18081"),
         ("admin.hosts", "ouzel.example"),
         ("schema.registry.url", "http://registry.example:8081"),
         ("advertise", "broker.example"),

@@ -28,6 +28,8 @@ struct Target<'a> {
 fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", bootstrap];
     let apart = [&["--data-dir", scratch, "--shards", "1"], SMALL].concat();
+    let schema = format!("{scratch}.avsc");
+    std::fs::write(&schema, "\"int\"").expect("written");
     let of = |name: &'static str, words: &[&str], more: &[&str]| {
         (name, [words, more].concat().into_iter().map(str::to_string).collect())
     };
@@ -89,6 +91,13 @@ fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str
         of("doctor", &[], &apart),
         of("completions", &["bash"], &[]),
         of("man", &[scratch], &[]),
+        of("schema register", &["counts-value", &schema], &ask),
+        of("schema list", &["--admin", admin], &[]),
+        of("schema get", &["counts-value"], &ask),
+        of("schema check", &["counts-value", &schema], &ask),
+        of("schema config", &["counts-value", "--compatibility", "full"], &ask),
+        of("schema copy", &["--from", &format!("http://{admin}/api/v1/registry")], &ask),
+        of("schema delete", &["counts-value", "--permanent"], &ask),
     ]
 }
 

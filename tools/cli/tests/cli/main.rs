@@ -22,6 +22,7 @@ mod replay;
 mod retries;
 mod round_trip;
 mod rust_client;
+mod schemas;
 mod security;
 mod stop;
 mod tables;

@@ -15,6 +15,7 @@ use ouzel_client::{
     TestBroker, TestBrokerConfig,
 };
 
+use crate::admin::get_at;
 use crate::common::OUZEL;
 
 /// Time limit for a step of a test. Only a failed test reaches it.
@@ -72,6 +73,13 @@ async fn a_test_broker_ends_when_it_is_dropped() {
         let read = in_time(tokio::io::AsyncReadExt::read(&mut socket, &mut [0])).await;
         assert_eq!(read.unwrap_or(0), 0, "the connection has ended");
     }
+}
+
+#[tokio::test]
+async fn a_test_broker_has_an_empty_schema_registry() {
+    let (broker, _) = start(1).await;
+    let address = broker.schema_registry_url().strip_prefix("http://").expect("a URL");
+    assert_eq!(get_at(address, "/subjects"), "[]");
 }
 
 #[tokio::test]

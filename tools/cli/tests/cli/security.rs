@@ -278,6 +278,7 @@ fn a_secure_trial_admits_only_clients_that_log_in() {
     stdout_of(&run(&[&describe[..], &["--token-file", text("token_file")]].concat()));
     let settings = std::fs::read_to_string(directory.path().join("kcat.conf")).expect("the settings of kcat");
     assert!(settings.contains(text("kafka")), "{settings}");
+    assert!(text("schema_registry").starts_with("https://127.0.0.1:"), "{ready}");
 }
 
 #[test]

@@ -19,6 +19,7 @@ fn every_table_fits_a_terminal_of_eighty_columns() {
         &["group", "describe", "billing", "--bootstrap", &broker.native],
         &["group", "reset-offsets", "billing", "--to-earliest", "--bootstrap", &broker.native],
         &["top", "--once", "--interval-ms", "100", "--admin", &broker.admin],
+        &["schema", "config", "--bootstrap", &broker.native],
         &["config"],
         &["inspect", data_dir],
     ] {

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use ouzel_broker::{Restore, RestoredCluster};
 use ouzel_broker_core::ClusterKey;
+use ouzel_broker_core::metadata::internal::SCHEMAS_TOPIC;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::units::{counted, human_bytes};
 use ouzel_remote::{Backup, BackupError, BackupHeader, Depth, ObjectKind, PartitionFault, verify_chunks};
@@ -144,6 +145,13 @@ impl ClusterRestore<'_> {
                  restore with --cluster={}",
                 topic.name, backup.header.cluster
             ));
+        }
+        if backup.image.topic_named(SCHEMAS_TOPIC).is_some() {
+            warnings.push(
+                "stop the producers that use schemas before you start this cluster, because they may have cached ids \
+                 that the backup does not have; `ouzel schema register --id` brings such a schema back"
+                    .to_owned(),
+            );
         }
 
         let expired =

@@ -28,6 +28,7 @@ pub(super) enum Port {
     Kafka = 2,
     Native = 3,
     Peer = 5,
+    Http = 9,
 }
 
 /// A node that runs as a child process. Dropping it kills the process.
@@ -117,8 +118,13 @@ impl ChildNode {
     fn spawn(&self, join: &str) -> std::io::Result<Child> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", "--node-id", &self.id.to_string(), "--data-dir"]).arg(&self.path).args(SMALL);
-        let listeners =
-            [("--kafka", Port::Kafka), ("--native", Port::Native), ("--admin", Port::Admin), ("--peer", Port::Peer)];
+        let listeners = [
+            ("--kafka", Port::Kafka),
+            ("--native", Port::Native),
+            ("--admin", Port::Admin),
+            ("--peer", Port::Peer),
+            ("--http", Port::Http),
+        ];
         for (flag, port) in listeners {
             command.arg(flag).arg(self.address(port));
         }

@@ -105,6 +105,7 @@ struct LocalCluster<'a> {
 struct Report {
     kafka: String,
     native: String,
+    schema_registry: String,
     data_dir: String,
     token_file: Option<String>,
     whole: bool,
@@ -225,6 +226,7 @@ impl LocalCluster<'_> {
         let mut report = Report {
             kafka: self.addresses(Port::Kafka),
             native: self.addresses(Port::Native),
+            schema_registry: self.urls(Port::Http).join(","),
             data_dir: self.directory.display().to_string(),
             token_file: self.token_file.as_ref().map(|path| path.display().to_string()),
             whole: false,
@@ -243,15 +245,21 @@ impl LocalCluster<'_> {
         self.nodes.iter().map(|node| node.address(port)).collect::<Vec<_>>().join(",")
     }
 
-    fn hints(&self, Report { kafka, native, nodes, .. }: &Report) -> String {
-        let admin = &nodes[0].admin;
+    /// Returns the URL of one HTTP listener of each node.
+    fn urls(&self, port: Port) -> Vec<String> {
+        let scheme = if self.token_file.is_some() { "https" } else { "http" };
+        self.nodes.iter().map(|node| format!("{scheme}://{}", node.address(port))).collect()
+    }
+
+    fn hints(&self, Report { kafka, native, schema_registry, nodes, .. }: &Report) -> String {
+        let console = self.urls(Port::Admin).swap_remove(0);
         let seconds = self.args.restart_seconds;
         let kill = nodes[1].pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
         let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
-        let (mut scheme, mut kcat, mut login, mut more) = ("http", String::new(), String::new(), String::new());
+        let (mut kcat, mut login, mut more) = (String::new(), String::new(), String::new());
         if let Some(token) = &self.token_file {
             let settings = shell_word(&token.with_file_name(KCAT_FILE).to_string_lossy());
-            (scheme, kcat) = ("https", format!(" -F {settings}"));
+            kcat = format!(" -F {settings}");
             login = format!(" OUZEL_TOKEN_FILE={}", shell_word(&token.to_string_lossy()));
             more = format!(
                 "
@@ -276,7 +284,8 @@ Your browser will warn about the certificate. Add an exception for this site rat
   ouzel cluster status{more}
 
 Kill node 1 with `kill -9 {kill}`. It starts again after {seconds} s and catches up.
-The console is at {scheme}://{admin}/#/cluster
+The console is at {console}/#/cluster
+The schema registry is at {schema_registry}
 Ctrl-C stops the nodes and {data} their data."
         )
     }

@@ -1,5 +1,7 @@
 //! The command line of `ouzel consume`. Short flags are those of kcat and rpk. This module only parses.
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
@@ -32,6 +34,7 @@ Examples:
   ouzel consume orders --print timestamp,headers,key
   ouzel consume -t orders -p 2 -o 4711 -n 1 -f json
   ouzel consume orders -e --isolation read_uncommitted
+  ouzel consume orders -e --decode > orders.jsonl
   ouzel consume orders --schema-registry http://localhost:8081 -e
   ouzel consume orders --group billing -e
   ouzel consume orders --group billing --from earliest
@@ -100,9 +103,22 @@ pub(crate) struct ConsumeArgs {
     /// By default, nulls are empty, except that a null value is shown as (tombstone) on a terminal or with --print.
     #[arg(long, value_name = "TEXT")]
     pub(crate) null: Option<String>,
-    /// Use this schema registry to decode Avro, Protobuf and JSON Schema records as JSON
+    /// Print Avro, Protobuf and JSON Schema records as JSON, using the cluster's schema registry
+    ///
+    /// Without this flag, records are only decoded on a terminal, and only if their schema is registered under the
+    /// topic's own subject, TOPIC-key or TOPIC-value.
+    #[arg(long)]
+    pub(crate) decode: bool,
+    /// Print the raw bytes even on a terminal
+    #[arg(long, conflicts_with_all = ["decode", "schema_registry"])]
+    pub(crate) raw: bool,
+    /// Like --decode, but with the registry at this URL [env for its login: OUZEL_REGISTRY_USER,
+    /// OUZEL_REGISTRY_PASSWORD]
     #[arg(long, value_name = "URL")]
     pub(crate) schema_registry: Option<String>,
+    /// Also trust the CAs in this PEM file for that URL
+    #[arg(long, value_name = "FILE", requires = "schema_registry")]
+    pub(crate) registry_ca_file: Option<PathBuf>,
     /// Fetch from in-sync replicas in this rack when possible
     #[arg(long, value_name = "RACK")]
     pub(crate) rack: Option<String>,

@@ -2,14 +2,18 @@
 //! a hostile schema costs only the records that use it.
 
 use std::collections::HashSet;
+use std::io::IsTerminal;
 
 use anyhow::{Result, ensure};
-use ouzel_admin::{DecodedPayload, SchemaRegistry};
 use ouzel_client::ConsumedRecord;
 use ouzel_protocol::units::counted;
+use ouzel_schemas::{DecodedPayload, Decoder, SchemaId, lookup, split_payload};
 use serde_json::{Value, json};
 
-use crate::output::print_note;
+use super::args::ConsumeArgs;
+use super::own_subjects::OwnSubjects;
+use crate::output::warn;
+use crate::registry::Registry;
 
 /// Most schemas that get a warning. Binary numbers look like the wire format, each with another id.
 const WARNING_COUNT_MAX: usize = 10;
@@ -26,7 +30,7 @@ impl Decoded {
     pub(super) fn add_to(&self, object: &mut Value) {
         for (name, payload) in [("key", &self.key), ("value", &self.value)] {
             let Some(DecodedPayload { id, json }) = payload else { continue };
-            object[format!("{name}_schema_id")] = (*id).into();
+            object[format!("{name}_schema_id")] = id.0.into();
             match json {
                 // Nobody has checked the payload of a JSON schema.
                 Ok((_, text)) => {
@@ -43,53 +47,75 @@ pub(super) fn text_of(payload: Option<&DecodedPayload>) -> Option<&[u8]> {
     payload?.json.as_ref().ok().map(|(_, text)| text.as_bytes())
 }
 
-/// A registry, and the failures of one run.
+/// The decoder of one run, and its failures.
 pub(super) struct Schemas {
-    registry: SchemaRegistry,
+    scope: Scope,
+    decoder: Decoder,
     json: bool,
-    warned: HashSet<u32>,
+    warned: HashSet<SchemaId>,
     undecoded_values: u64,
 }
 
+/// The keys and values that are decoded.
+enum Scope {
+    /// All that are in the wire format, because the user has asked for that. Failures are reported.
+    All(Registry),
+    /// Those whose schema belongs to their topic. The user has not asked for that, so failures are silent.
+    Own(Box<OwnSubjects>),
+}
+
 impl Schemas {
-    pub(super) fn new(url: &str, json: bool) -> Result<Schemas> {
-        // The error does not repeat the URL, which may have a password.
-        ensure!(
-            (url.starts_with("http://") || url.starts_with("https://")) && !url.contains(['@', '?', '#', ',']),
-            "--schema-registry takes one URL like http://HOST:8081; if the registry needs a password, use a local \
-             proxy"
-        );
-        Ok(Schemas { registry: SchemaRegistry::new(url), json, warned: HashSet::new(), undecoded_values: 0 })
+    /// Returns `None` if all records are to be printed as raw bytes.
+    pub(super) async fn open(args: &ConsumeArgs, json: bool) -> Result<Option<Schemas>> {
+        let scope = if args.decode || args.schema_registry.is_some() {
+            let url = args.schema_registry.as_deref();
+            Scope::All(Registry::for_records(url, args.registry_ca_file.as_deref(), &args.broker).await?)
+        } else if !args.raw && std::io::stdout().is_terminal() {
+            Scope::Own(Box::new(OwnSubjects::new(args.broker.clone(), json)))
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(Schemas { scope, decoder: Decoder::default(), json, warned: HashSet::new(), undecoded_values: 0 }))
     }
 
     /// Decodes a record, and warns of the first failure of each schema.
     pub(super) async fn decode(&mut self, record: &ConsumedRecord) -> Decoded {
-        let key = self.registry.decode(record.key.as_deref()).await;
-        let value = self.registry.decode(record.value.as_deref()).await;
-        for (name, payload) in [("key", &key), ("value", &value)] {
-            let Some(DecodedPayload { id, json: Err(why) }) = payload else { continue };
-            self.undecoded_values += u64::from(name == "value");
-            if self.warned.len() < WARNING_COUNT_MAX && self.warned.insert(*id) {
-                let ConsumedRecord { topic, partition, offset, .. } = record;
-                let place = format!("topic {topic} partition {partition} offset {offset}");
-                let line = format!("{place}: the {name} with schema {id} could not be decoded: {why}");
-                print_note(&if self.json {
-                    json!({ "warning": line }).to_string()
-                } else {
-                    format!("warning: {line}")
-                });
-            }
-        }
+        let key = self.decode_part(record, "key", record.key.as_deref()).await;
+        let value = self.decode_part(record, "value", record.value.as_deref()).await;
         Decoded { key, value }
     }
 
     /// Fails if a value was not decoded. Keys do not count, because a binary number may look like the wire format.
     pub(super) fn check(&self) -> Result<()> {
-        ensure!(
-            self.undecoded_values == 0,
-            "{} could not be decoded; check --schema-registry, and see the warnings above",
-            counted(self.undecoded_values, "value")
-        );
+        let count = counted(self.undecoded_values, "value");
+        ensure!(self.undecoded_values == 0, "{count} could not be decoded; see the warnings above");
         Ok(())
+    }
+
+    async fn decode_part(
+        &mut self,
+        record: &ConsumedRecord,
+        name: &str,
+        bytes: Option<&[u8]>,
+    ) -> Option<DecodedPayload> {
+        let ConsumedRecord { topic, partition, offset, .. } = record;
+        let (id, payload) = split_payload(bytes?)?;
+        let registry = match &mut self.scope {
+            Scope::All(registry) => &*registry,
+            Scope::Own(subjects) => subjects.registry_with(&format!("{topic}-{name}"), id).await?,
+        };
+        let decoded = self.decoder.decode(id, payload, lookup::sources(registry, id)).await;
+
+        if let Err(why) = &decoded.json {
+            if matches!(self.scope, Scope::Own(_)) {
+                return None;
+            }
+            self.undecoded_values += u64::from(name == "value");
+            if self.warned.len() < WARNING_COUNT_MAX && self.warned.insert(id) {
+                let place = format!("topic {topic} partition {partition} offset {offset}");
+                warn(&format!("{place}: the {name} with schema {id} could not be decoded: {why}"), self.json);
+            }
+        }
+        Some(decoded)
     }
 }

@@ -90,6 +90,7 @@ pub(super) fn run(args: &ConsumerArgs) -> Result<()> {
         format,
         count: args.max_messages,
         timeout_ms: args.timeout_ms,
+        raw: true,
         quiet: true,
         has_kafka_headers: true,
         broker: bootstrap.broker.clone(),

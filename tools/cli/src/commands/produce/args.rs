@@ -4,13 +4,16 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::builder::{NonEmptyStringValueParser, TypedValueParser};
-use clap::{Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum};
 use ouzel_client::{Acks, Codec};
 use ouzel_protocol::units::parse_ms;
 use ouzel_toolkit::flags::{acks, codec};
 
 use crate::connect::BrokerArgs;
 use crate::escapes::parse_separator;
+use crate::registry::VersionChoice;
+
+const SCHEMAS: &str = "Schemas";
 
 /// `ouzel produce`.
 #[derive(Debug, Args)]
@@ -23,6 +26,7 @@ Examples:
   echo tea | ouzel produce orders -k alice -H source=shop -v
   ouzel produce orders --key alice --tombstone
   ouzel produce pictures --file logo.png
+  ouzel produce orders --encode < orders.jsonl
   ouzel produce orders --transactional-id import < orders.txt
   ouzel consume orders -e --format json | ouzel produce orders-copy --format json
   ouzel produce logs --compression zstd < app.log")]
@@ -99,12 +103,63 @@ pub(crate) struct ProduceArgs {
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]
+    pub(crate) schemas: Box<EncodeArgs>,
+    #[command(flatten)]
     pub(crate) broker: BrokerArgs,
 }
 
 impl ProduceArgs {
     pub(crate) fn topic(&self) -> &str {
         self.name.as_ref().or(self.topic.as_ref()).expect("clap requires one of the two")
+    }
+}
+
+/// The flags that choose the schemas of keys and values.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("encoding").multiple(true))]
+pub(crate) struct EncodeArgs {
+    /// Read each value as JSON, and encode it with an Avro, Protobuf or JSON schema from the registry
+    #[arg(long, group = "encoding", help_heading = SCHEMAS)]
+    pub(crate) encode: bool,
+    /// Subject that has the schema for values [default: TOPIC-value]
+    #[arg(long, value_name = "SUBJECT", requires = "encode", help_heading = SCHEMAS)]
+    pub(crate) subject: Option<String>,
+    /// Version of that subject [default: latest]
+    #[arg(long, value_name = "VERSION", requires = "encode", help_heading = SCHEMAS)]
+    pub(crate) schema_version: Option<VersionChoice>,
+    /// Protobuf message for values [default: the first one in the schema]
+    #[arg(long, value_name = "NAME", requires = "encode", help_heading = SCHEMAS)]
+    pub(crate) message: Option<String>,
+    /// Read each key as JSON, and encode it with a schema from the registry
+    #[arg(long, group = "encoding", help_heading = SCHEMAS)]
+    pub(crate) encode_key: bool,
+    /// Subject that has the schema for keys [default: TOPIC-key]
+    #[arg(long, value_name = "SUBJECT", requires = "encode_key", help_heading = SCHEMAS)]
+    pub(crate) key_subject: Option<String>,
+    /// Version of that subject [default: latest]
+    #[arg(long, value_name = "VERSION", requires = "encode_key", help_heading = SCHEMAS)]
+    pub(crate) key_schema_version: Option<VersionChoice>,
+    /// Protobuf message for keys [default: the first one in the schema]
+    #[arg(long, value_name = "NAME", requires = "encode_key", help_heading = SCHEMAS)]
+    pub(crate) key_message: Option<String>,
+    /// Use the registry at this URL instead of the cluster's [env for its login: OUZEL_REGISTRY_USER,
+    /// OUZEL_REGISTRY_PASSWORD]
+    #[arg(long, value_name = "URL", requires = "encoding", help_heading = SCHEMAS)]
+    pub(crate) schema_registry: Option<String>,
+    /// Also trust the CAs in this PEM file for that URL
+    #[arg(long, value_name = "FILE", requires = "schema_registry", help_heading = SCHEMAS)]
+    pub(crate) registry_ca_file: Option<PathBuf>,
+}
+
+impl EncodeArgs {
+    /// Returns the names of the parts of a record that are encoded.
+    pub(crate) fn encoded_fields(&self) -> &'static [&'static str] {
+        match (self.encode_key, self.encode) {
+            (true, true) => &["key", "value"],
+            (true, false) => &["key"],
+            (false, true) => &["value"],
+            (false, false) => &[],
+        }
     }
 }
 

@@ -30,12 +30,25 @@ pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, has_c
     let peer = addresses(ListenerProtocol::Peer);
 
     let mode = broker.security_mode();
-    let console = of(ListenerProtocol::Admin).next().map(|admin| console_url(admin, mode)).unwrap_or_default();
+    let console = of(ListenerProtocol::Admin).next().map(|admin| url(admin, mode) + "/").unwrap_or_default();
+    let registry = of(ListenerProtocol::Http).next().map(|http| url(http, mode));
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).display().to_string();
     let shards = broker.addresses().shards.len();
     let io = io_interface(broker.executor());
     if json {
-        tracing::info!(version = VERSION, node = node.0, shards, io, kafka, native, peer, console, data_dir, "started");
+        tracing::info!(
+            version = VERSION,
+            node = node.0,
+            shards,
+            io,
+            kafka,
+            native,
+            peer,
+            console,
+            schema_registry = registry.as_deref(),
+            data_dir,
+            "started"
+        );
         return;
     }
 
@@ -43,6 +56,7 @@ pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, has_c
     let rows = [
         ("Kafka clients", kafka.as_str()),
         ("Native clients", &native),
+        ("Schema registry", registry.as_deref().unwrap_or_default()),
         ("Other nodes", &peer),
         ("Console", &console),
         ("Data directory", &data_dir),
@@ -70,15 +84,15 @@ fn advertised(listener: &BoundListener) -> Option<String> {
     Some(Address::new(listener.endpoint.host.as_deref()?, listener.endpoint.port).to_string())
 }
 
-/// Returns a URL that a browser can open. The advertised name is only sure to work if the port listens everywhere.
-fn console_url(admin: &BoundListener, mode: SecurityMode) -> String {
-    let address = if admin.bound.ip().is_unspecified() {
-        advertised(admin).unwrap_or_else(|| format!("127.0.0.1:{}", admin.bound.port()))
+/// Returns the URL of an HTTP listener. The advertised name is only sure to work if the port listens everywhere.
+fn url(listener: &BoundListener, mode: SecurityMode) -> String {
+    let address = if listener.bound.ip().is_unspecified() {
+        advertised(listener).unwrap_or_else(|| format!("127.0.0.1:{}", listener.bound.port()))
     } else {
-        admin.bound.to_string()
+        listener.bound.to_string()
     };
     let scheme = if mode == SecurityMode::Open { "http" } else { "https" };
-    format!("{scheme}://{address}/")
+    format!("{scheme}://{address}")
 }
 
 fn io_interface(executor: ExecutorKind) -> &'static str {

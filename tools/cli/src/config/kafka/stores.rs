@@ -136,11 +136,12 @@ impl Translation<'_> {
     }
 
     /// Stops Kafka's truststore from admitting clients on listeners where Kafka would have asked for a password. That
-    /// includes the native port, unless the operator has supplied a token and so knows about it.
+    /// includes the native and HTTP listeners, unless the operator has supplied a token and so knows about them.
     fn ask_nowhere_else(&mut self, clients: &[(String, &Protocol)], is_token_generated: bool) {
         let native = self.settings.value("native").text.clone();
-        let native = addresses::named(&native).map(|(name, _)| name.unwrap_or("native")).filter(|_| is_token_generated);
-        for name in clients.iter().map(|(name, _)| name.as_str()).chain(native) {
+        let native = addresses::named(&native).map(|(name, _)| name.unwrap_or("native"));
+        let own = native.chain(["http"]).filter(|_| is_token_generated);
+        for name in clients.iter().map(|(name, _)| name.as_str()).chain(own) {
             self.settings.client_auth.entry(name.to_owned()).or_insert(ClientAuth::None);
         }
     }

@@ -209,7 +209,7 @@ fn a_generated_token_keeps_the_rules_of_a_sasl_listener() {
     let variables = WITH_TLS.replace("OUZEL_TOKEN_FILE=t", "KAFKA_SSL_CLIENT_AUTH=required")
         + " KAFKA_SSL_TRUSTSTORE_FILENAME=c KAFKA_LISTENER_NAME_B_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512";
     let security = load(&variables, None).expect("possible").broker_config().expect("possible").security;
-    assert_eq!([security.client_auth["b"], security.client_auth["native"]], [ClientAuth::None; 2]);
+    assert_eq!(["b", "native", "http"].map(|name| security.client_auth[name]), [ClientAuth::None; 3]);
     assert_eq!(security.concessions.listeners["b"].mechanisms.as_ref().map(Vec::len), Some(1));
 }
 

@@ -34,6 +34,9 @@ fn every_node_shows_its_replicas_and_the_loss_of_another_node() {
     let ask = |words: &[&str]| {
         stdout_of(&run_with_input(&[words, &["--bootstrap", text(&first["native"])]].concat(), b"a\nb\n"))
     };
+    let registries = Vec::from_iter(text(&first["schema_registry"]).split(','));
+    assert_eq!(registries.len(), 3);
+    assert_eq!(get_at(registries[0].strip_prefix("http://").expect("a URL"), "/subjects"), "[]");
     ask(&["topic", "create", "single", "--partitions", "3", "--replication-factor", "1"]);
     ask(&["produce", "demo", "--partition", "0"]);
     let counted = ["ouzel_topic_records_in_total{topic=\"demo\"} 2"];

@@ -106,7 +106,7 @@ fn consume_decodes_keys_and_values_and_outlives_a_hostile_schema() {
     stdout_of(&broker.produce(&words("copy -f json"), &line));
     assert_eq!(broker.stdout(&words("consume copy -e")), "\0\0\0\0\x02\x06tea\n");
 
-    let secret = broker.run(&words("consume t --schema-registry http://a:hunter2@registry"));
+    let secret = broker.run(&words("consume t --schema-registry http://a:hunter2/x@registry"));
     assert_refused(&secret, &["--schema-registry"]);
     assert!(!stderr_of(&secret).contains("hunter2"));
 }
@@ -121,7 +121,7 @@ fn a_decoder_that_hangs_is_replaced_and_holds_up_neither_health_nor_the_stop() {
         kill_process(decoder, Signal::STOP).expect("it runs");
     };
     stop_decoder();
-    assert_eq!(shown(&broker, 1, "\x0e")["schema"]["error"], "the decoder took more than 2s");
+    assert_eq!(shown(&broker, 1, "\x0e")["schema"]["error"], "the parser took more than 2s");
     stop_decoder();
     get(&broker, "/health");
     broker.stop();

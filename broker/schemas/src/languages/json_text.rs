@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use serde_json::Serializer;
 use serde_json::ser::Formatter;
 
-use super::reason::Reason;
+use crate::Reason;
 
 const BYTES_MAX: usize = 2 * 1024 * 1024;
 const DEPTH_MAX: usize = 48;

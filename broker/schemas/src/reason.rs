@@ -3,9 +3,9 @@
 const CHARACTERS_MAX: usize = 300;
 
 /// An error of any library.
-pub(super) type Reason = Box<dyn std::error::Error + Send + Sync>;
+pub type Reason = Box<dyn std::error::Error + Send + Sync>;
 
 /// Returns the beginning of a reason. Libraries quote whole schemas in their errors.
-pub(super) fn shortened(why: &Reason) -> String {
+pub(crate) fn shortened(why: &(impl ToString + ?Sized)) -> String {
     why.to_string().chars().take(CHARACTERS_MAX).collect()
 }

@@ -4,53 +4,36 @@ use std::collections::BTreeMap;
 
 use apache_avro::error::Details;
 use apache_avro::reader::datum::GenericDatumReader;
-use apache_avro::schema::{NamesRef, ResolvedSchema};
+use apache_avro::schema::NamesRef;
 use apache_avro::types::Value;
-use apache_avro::{BigDecimal, Schema, util};
+use apache_avro::{BigDecimal, Schema as Node, util};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::ser::{Error, Serialize, Serializer};
 
-use super::json;
-use super::lookup::Source;
-use super::reason::Reason;
+use super::{DECIMAL_BITS_MAX, DEPTH_MAX, Schema};
+use crate::Reason;
+use crate::languages::json_text;
 
 /// The memory for one decoded payload. A few bytes can declare billions of nulls.
 const MEMORY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The levels of a payload. Unions and names of types count as levels.
-const DEPTH_MAX: usize = 96;
-/// The size of a decimal. The time to print one grows with the square of its size.
-const DECIMAL_BITS_MAX: u64 = 1024;
 
-/// An Avro schema with the schemas that it refers to.
-#[derive(Debug)]
-pub(super) struct Decoder {
-    root: Schema,
-    imports: Vec<Schema>,
-}
-
-impl Decoder {
-    pub(super) fn new(root: &Source, imports: &[Source]) -> Result<Self, Reason> {
-        // Both limits are global, and the first call sets them.
-        util::max_allocation_bytes(MEMORY_BYTES_MAX);
-        util::max_decode_recursion_depth(DEPTH_MAX);
-        let (root, imports) = Schema::parse_str_with_list(&root.schema, imports.iter().map(|source| &source.schema))?;
-        Ok(Self { root, imports })
+pub(super) fn decode(schema: &Schema, mut payload: &[u8]) -> Result<String, Reason> {
+    // Confluent's serializers write a payload of this type without its length.
+    if matches!(schema.root, Node::Bytes) {
+        return json_text::text(|out| BASE64_STANDARD.encode(payload).serialize(out));
     }
+    // Both limits are global, and the first call sets them.
+    util::max_allocation_bytes(MEMORY_BYTES_MAX);
+    util::max_decode_recursion_depth(DEPTH_MAX);
 
-    pub(super) fn decode(&self, mut payload: &[u8]) -> Result<String, Reason> {
-        // Confluent's serializers write a payload of this type without its length.
-        if matches!(self.root, Schema::Bytes) {
-            return json::text(|out| BASE64_STANDARD.encode(payload).serialize(out));
-        }
-        let resolved = ResolvedSchema::new_with_schemata(self.imports.iter().chain([&self.root]).collect())?;
-        let names = resolved.get_names().clone();
-        let reader = GenericDatumReader::builder(&self.root).resolved_writer_schemata(resolved).build()?;
-        let value = reader.read_value(&mut payload).map_err(reason)?;
-        if !payload.is_empty() {
-            return Err("the payload is longer than its schema says".into());
-        }
-        json::text(|out| TypedValue { value: &value, schema: &self.root, names: &names }.serialize(out))
+    let resolved = schema.resolved();
+    let names = resolved.get_names().clone();
+    let reader = GenericDatumReader::builder(&schema.root).resolved_writer_schemata(resolved).build()?;
+    let value = reader.read_value(&mut payload).map_err(reason)?;
+    if !payload.is_empty() {
+        return Err("the payload is longer than its schema says".into());
     }
+    json_text::text(|out| TypedValue { value: &value, schema: &schema.root, names: &names }.serialize(out))
 }
 
 /// Words the limits for a reader of the console, who cannot call the functions that the library's messages name.
@@ -69,7 +52,7 @@ fn reason(error: apache_avro::Error) -> Reason {
 /// A value with its schema, which has the scale of decimals.
 struct TypedValue<'a> {
     value: &'a Value,
-    schema: &'a Schema,
+    schema: &'a Node,
     names: &'a NamesRef<'a>,
 }
 
@@ -78,23 +61,23 @@ impl Serialize for TypedValue<'_> {
         let typed = |value, schema| TypedValue { value, schema, names: self.names };
         let unknown = || S::Error::custom("the schema is missing a type");
         match (self.value, self.schema) {
-            (value, Schema::Ref { name }) => typed(value, *self.names.get(name).ok_or_else(unknown)?).serialize(out),
-            (Value::Union(index, value), Schema::Union(union)) => {
+            (value, Node::Ref { name }) => typed(value, *self.names.get(name).ok_or_else(unknown)?).serialize(out),
+            (Value::Union(index, value), Node::Union(union)) => {
                 typed(value, union.variants().get(*index as usize).ok_or_else(unknown)?).serialize(out)
             }
-            (Value::Record(values), Schema::Record(record)) => {
+            (Value::Record(values), Node::Record(record)) => {
                 let fields = values.iter().zip(&record.fields);
                 out.collect_map(fields.map(|((name, value), field)| (name, typed(value, &field.schema))))
             }
-            (Value::Array(values), Schema::Array(array)) => {
+            (Value::Array(values), Node::Array(array)) => {
                 out.collect_seq(values.iter().map(|value| typed(value, &array.items)))
             }
-            (Value::Map(values), Schema::Map(map)) => {
+            (Value::Map(values), Node::Map(map)) => {
                 let sorted: BTreeMap<_, _> =
                     values.iter().map(|(key, value)| (key, typed(value, &map.types))).collect();
                 sorted.serialize(out)
             }
-            (Value::Decimal(digits), Schema::Decimal(schema)) => {
+            (Value::Decimal(digits), Node::Decimal(schema)) => {
                 decimal(&BigDecimal::new(digits.clone().into(), schema.scale as i64), out)
             }
             (Value::BigDecimal(number), _) => decimal(number, out),
