@@ -62,6 +62,9 @@ assets! {
     "/console/settings.js" = "settings.js" as SCRIPT;
     "/console/reset.js" = "reset.js" as SCRIPT;
     "/console/dead_letters.js" = "dead_letters.js" as SCRIPT;
+    "/console/schemas.js" = "schemas.js" as SCRIPT;
+    "/console/subject.js" = "subject.js" as SCRIPT;
+    "/console/diff.js" = "diff.js" as SCRIPT;
     "/console/groups.js" = "groups.js" as SCRIPT;
     "/console/transactions.js" = "transactions.js" as SCRIPT;
     "/console/session.js" = "session.js" as SCRIPT;

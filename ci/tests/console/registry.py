@@ -131,7 +131,8 @@ class Registry(ThreadingHTTPServer):
                 self.protobuf(
                     "shop.Events.Parcel", weight_g=1250, to={"city": "Tromsø"}, at={"seconds": 86400}, due={"day": 3}
                 ),
-                '{"weight_g":1250,"to":{"city":"Tromsø"},"at":"1970-01-02T00:00:00Z","due":"GAM="}',
+                '{"weight_g":1250,"to":{"city":"Tromsø"},"at":"1970-01-02T00:00:00Z",'
+                '"due":{"year":0,"month":0,"day":3}}',
             ),
             (self.protobuf("shop.Tree", child={}), '{"child":{}}'),
             (
@@ -164,7 +165,7 @@ class Registry(ThreadingHTTPServer):
             ),
             (
                 avro("circle", '"int"', b"\0", references=[{"name": "a", "subject": "circle", "version": 1}]),
-                "more than 64 references",
+                "more than 256 references",
             ),
             (
                 avro(

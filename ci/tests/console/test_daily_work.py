@@ -24,6 +24,7 @@ PAGES = {
     "partitions": "topics/{topic}/partitions",
     "readers": "topics/{topic}/groups",
     "settings": "topics/{topic}/settings",
+    "schemas": "schemas",
     "groups": "groups",
     "group": "groups/{group}",
     "transactions": "transactions",

@@ -78,7 +78,7 @@ def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
     log_in(console, USER, PASSWORD)
     browser.see("orders")
     assert "salaries" not in browser.find("main").text, "the other topic is hidden"
-    assert browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], (
+    assert browser.find("#nav").text.split() == ["Topics", "Schemas", "Groups", "Transactions"], (
         "the pages of the cluster are hidden"
     )
     page(console, "topics/salaries")

@@ -30,8 +30,10 @@ async function json(path, options = {}) {
   } catch {
     throw new Refusal(response.status, "The response is not valid JSON.", `The server returned HTTP ${response.status}.`);
   }
-  if (!response.ok) throw new Refusal(response.status, sentence(value.what), sentence(value.why), value.blockers);
-  return value;
+  if (response.ok) return value;
+  // The schema registry reports errors in Confluent's format.
+  if (value.error_code) throw new Refusal(response.status, sentence(value.message), "");
+  throw new Refusal(response.status, sentence(value.what), sentence(value.why), value.blockers);
 }
 
 export function sentence(text = "no reason was given") {
@@ -50,6 +52,11 @@ export function optional(...segments) {
 export function records(topic, partition, query) {
   const path = `/api/v1/topics/${encodeURIComponent(topic)}/partitions/${partition}/records`;
   return json(`${path}?${new URLSearchParams(query)}`);
+}
+
+/** Reads from the built-in schema registry. */
+export function registry(segments, query = {}) {
+  return json(`/api/v1/registry/${segments.map(encodeURIComponent).join("/")}?${new URLSearchParams(query)}`);
 }
 
 /** Sends a change, with the header that pages of other sites cannot send. */

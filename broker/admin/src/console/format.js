@@ -105,6 +105,12 @@ function dateOf(ms) {
   return Number.isNaN(date.getTime()) ? null : date;
 }
 
+/** Escapes the characters of a line that are invisible or would reorder it, so that it cannot pass for another one. */
+export function visible(line) {
+  const escaped = (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return line.replace(/(?!\t)[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => character.split("").map(escaped).join(""));
+}
+
 /** Formats hex digits as lines of 16 bytes, with offsets and printable characters. */
 export function hexDump(hex) {
   const lines = [];

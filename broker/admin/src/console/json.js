@@ -1,6 +1,6 @@
-// A collapsible tree for JSON values. It is built from the tokens of the original text, because parsing would round
-// large numbers, drop duplicate keys and reorder numeric ones. Anyone who can produce chooses the content, so rows are
-// only created when they become visible, and each click adds a bounded number of them.
+// JSON as indented lines or as a collapsible tree. Both are built from the tokens of the original text, because parsing
+// would round large numbers, drop duplicate keys and reorder numeric ones. Anyone who can produce chooses the content,
+// so the tree's rows are only created when they become visible, and each click adds a bounded number of them.
 
 import { el } from "./dom.js";
 import { count, counted } from "./format.js";
@@ -24,6 +24,30 @@ export function isJson(text) {
   } catch {
     return false;
   }
+}
+
+/** Returns JSON text in which names and strings have colours. */
+export function coloured(text) {
+  return text.split(/("(?:[^"\\]|\\.)*":?)/)
+    .map((part, index) => (index % 2 ? el("span", { class: part.endsWith(":") ? "property" : "string" }, part) : part));
+}
+
+/** Pretty-prints a text that passes `isJson`, and returns up to `countMax` lines. */
+export function indentedLines(text, countMax) {
+  const lines = [];
+  let [depth, previous] = [0, ","];
+  for (const [token] of text.matchAll(TOKEN)) {
+    const [hasOpened, closes] = ["{[".includes(previous), "}]".includes(token)];
+    depth += hasOpened - closes;
+    // An empty object or array stays on one line.
+    if (previous === "," || hasOpened !== closes) {
+      if (lines.length === countMax) break;
+      lines.push("  ".repeat(Math.min(depth, DEPTH_MAX)));
+    }
+    lines[lines.length - 1] += token === ":" ? ": " : token;
+    previous = token;
+  }
+  return lines;
 }
 
 /** The tree for a text that passes `isJson`. A value is identified by the index of its first token. */

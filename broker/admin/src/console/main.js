@@ -8,6 +8,8 @@ import { overview } from "./overview.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { messages } from "./messages.js";
+import { schemas, topicSchemas } from "./schemas.js";
+import { subject } from "./subject.js";
 import { group, groups, readers } from "./groups.js";
 import { transactions } from "./transactions.js";
 import { settings } from "./settings.js";
@@ -28,8 +30,11 @@ const ROUTES = [
   [/^topics\/([^/]+)(?:\/messages)?$/, (name, query) => (mayHere("read") ? messages(name, query) : topic(name))],
   [/^topics\/([^/]+)\/partitions$/, topic],
   [/^topics\/([^/]+)\/groups$/, readers],
+  [/^topics\/([^/]+)\/schemas$/, topicSchemas],
   [/^topics\/([^/]+)\/acls$/, topicAcls],
   [/^(topic|group)s\/([^/]+)\/settings$/, settings],
+  [/^schemas$/, schemas],
+  [/^schemas\/([^/]+)$/, subject],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],
   [/^transactions$/, transactions],

@@ -3,7 +3,8 @@
 import { badge, command, el, failure, fill, notice } from "./dom.js";
 import { RECORD_BYTES_MAX, copyRecord, copyValue, reread } from "./export.js";
 import { bytes, count, hexDump, hexOf, time, utcTime } from "./format.js";
-import { JsonTree, isJson } from "./json.js";
+import { JsonTree, coloured, isJson } from "./json.js";
+import { subjectHash } from "./schemas.js";
 
 /** Longer values are shown in part at first. */
 const SHOWN_CHARACTERS = 400;
@@ -19,7 +20,8 @@ export function record(topic, row, view) {
   const said = el("div", { "aria-live": "polite" });
   const copier = (name, copy) => copyButton(name, `Copy the ${name} at offset ${row.offset}`, () => copy(topic, row), said);
   return el("li", {}, el("time", { title: utcTime(row.timestamp) }, time(row.timestamp)),
-    cell("partition", String(row.partition)), cell("offset", String(row.offset)), cell("key", short(row.key)),
+    cell("partition", String(row.partition)), cell("offset", String(row.offset)),
+    cell("key", short(row.key), row.key?.schema && [" ", schemaLink(`${topic}-key`, row.key)]),
     el("div", { class: "body" }, valueOf(topic, row, view), headers(row), said),
     cell("copy", row.value?.bytes > 0 && copier("value", copyValue), copier("record", copyRecord)));
 }
@@ -65,7 +67,7 @@ function valueOf(topic, row, view) {
     const action = isOpen ? "Collapse" : json ? !isTree && "Expand" : isCut && `Show all ${bytes(value.bytes)}`;
     const label = `Value at offset ${offset}`;
     fill(node, !isTree && el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": label }, json ? coloured(part) : part),
-      format && badge(`${format} #${id}`),
+      schemaLink(`${topic}-value`, value),
       action && el("button", { type: "button", class: "small plain", "data-key": "toggle", onclick: () => toggle(!isOpen) }, action),
       // The tree follows its button, so that Tab moves into it after expanding.
       isTree && new JsonTree(text, label).node,
@@ -77,10 +79,10 @@ function valueOf(topic, row, view) {
   return node;
 }
 
-/** Returns JSON text in which names and strings have colours. */
-function coloured(text) {
-  return text.split(/("(?:[^"\\]|\\.)*":?)/)
-    .map((part, index) => (index % 2 ? el("span", { class: part.endsWith(":") ? "property" : "string" }, part) : part));
+/** Returns the format and the schema id of a decoded key or value, as a link to that version of its subject. */
+function schemaLink(subject, part) {
+  const { id, format } = part?.schema ?? {};
+  return format && el("a", { class: "badge", href: subjectHash(subject, { id }) }, `${format} #${id}`);
 }
 
 function headers({ headers: some, headers_left_out: more }) {

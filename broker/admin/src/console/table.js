@@ -3,7 +3,7 @@
 import { el, field, known } from "./dom.js";
 import { count } from "./format.js";
 
-const ROW_COUNT_MAX = 100;
+export const ROW_COUNT_MAX = 100;
 const COLLATOR = new Intl.Collator("en", { numeric: true });
 /** The chosen order `{ name, sign }` of each table, by its caption. */
 const orders = new Map();
@@ -72,12 +72,14 @@ export function rewindTables() {
   starts.clear();
 }
 
-function pager(caption, start, total, redraw) {
+/** Returns the buttons that call `redraw` with the start of another part. Unless `isExact`, more rows may follow. */
+export function pager(caption, start, total, redraw, isExact = true) {
   const step = (text, from) => {
     const key = `${text} ${caption}`;
     return el("button", { type: "button", class: "small", disabled: from < 0 || from >= total, "data-key": key, onclick: () => redraw(from, key) }, text);
   };
-  return el("p", { class: "pager" }, `${count(start + 1)} to ${count(Math.min(start + ROW_COUNT_MAX, total))} of ${count(total)}`,
+  const range = `${count(start + 1)} to ${count(Math.min(start + ROW_COUNT_MAX, total))}`;
+  return el("p", { class: "pager" }, isExact ? `${range} of ${count(total)}` : range,
     step("Previous", start - ROW_COUNT_MAX), step("Next", start + ROW_COUNT_MAX));
 }
 

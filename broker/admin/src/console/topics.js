@@ -10,7 +10,7 @@ import { measure, table, textFilter } from "./table.js";
 
 /** The pages of a topic, each with its path and the operation that it needs on the topic or on the cluster. */
 const TABS = [["Messages", "", "read"], ["Partitions", "/partitions", "describe"], ["Groups", "/groups", "describe"],
-  ["Settings", "/settings", "describe-configs"], ["ACLs", "/acls", "describe", mayOnCluster]];
+  ["Schemas", "/schemas", "describe"], ["Settings", "/settings", "describe-configs"], ["ACLs", "/acls", "describe", mayOnCluster]];
 
 export const TOPIC_COLUMN = { name: "Topic", of: ({ topic }) => link(topicHash(topic), topic) };
 export const TRAFFIC_COLUMNS = [measure("In", "bytes_in_per_s", byteRate), measure("Out", "bytes_out_per_s", byteRate)];
@@ -44,7 +44,7 @@ export function partitionsAre(numbers, state) {
 
 /** Returns whether the broker created the topic for its own use. */
 export function isInternal(name) {
-  return ["__consumer_offsets", "__transaction_state", "__share_group_state"].includes(name);
+  return ["__consumer_offsets", "__transaction_state", "__share_group_state"].includes(name) || name.startsWith("__ouzel_");
 }
 
 export function topics() {
