@@ -166,7 +166,7 @@ class Host(Program):
         return self.execute("podman", *words, **options)
 
     def get(self, address, path, password=None):
-        """Waits until an admin port responds with success. Returns the body."""
+        """Waits until an HTTP port responds with success. Returns the body."""
         target = (
             ["--insecure", "--user", f"admin:{password}", f"https://{address}{path}"] if password else [address + path]
         )

@@ -9,6 +9,7 @@ ADD data.tar /
 USER 65532:65532
 ENV PATH=/usr/bin OUZEL_CONFIG=/etc/ouzel/ouzel.toml
 VOLUME /var/lib/ouzel
+# The schema registry's port is left out, because it is off by default and test libraries wait for every exposed port.
 EXPOSE 9092 9191 9192
 HEALTHCHECK --interval=5s --timeout=10s --start-period=60s CMD ["/usr/bin/ouzel", "health"]
 ENTRYPOINT ["/usr/bin/ouzel"]

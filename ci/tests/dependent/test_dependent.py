@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness import command, dependencies
+from harness.ports import free_ports
 from harness.program import execute
 
 # ci/full compiles with the CPU that other suites leave.
@@ -76,15 +77,35 @@ def test_the_examples_run(testbed, binary, options):
         ), name
 
 
+def test_the_avro_example_uses_the_registry_of_the_broker(testbed):
+    # The example is a crate of its own, so that its dependencies and their features stay out of the workspace.
+    example, directory = ROOT / "client/examples/avro", Path(testbed.mkdir("avro"))
+    shutil.copytree(example / "src", directory / "src")
+    (directory / "Cargo.toml").write_text((example / "Cargo.toml").read_text().replace("../..", f"{ROOT}/client"))
+    pin_versions(directory)
+    execute("cargo", "build", "--quiet", *TARGET, "--config", "profile.dev.debug=false", cwd=directory)
+
+    address = f"127.0.0.1:{free_ports(1)}"
+    broker = testbed.ouzel(settings={"http": address})
+    broker.run("topic", "create", "orders")
+    program = Path(TARGET[1], "debug", "avro")
+    assert "2 x tea" in execute(program, broker.native, f"http://{address}", timeout=EXAMPLE_WITHIN_S)
+    assert broker.get("/api/v1/registry/subjects") == (200, '["orders-value"]')
+
+
+def pin_versions(directory):
+    """Gives a crate the toolchain and the versions of the workspace. The lock file has no say in features."""
+    for name in ("Cargo.lock", "rust-toolchain.toml"):
+        shutil.copy(ROOT / name, directory)
+
+
 @pytest.fixture(scope="module")
 def crate(module_testbed):
     """A crate outside the workspace, without its manifest."""
     directory = Path(module_testbed.directory)
     (directory / "src").mkdir()
     shutil.copy(Path(__file__).with_name("main.rs"), directory / "src")
-    # The lock file keeps the versions of the workspace. It has no say in features.
-    for name in ("Cargo.lock", "rust-toolchain.toml"):
-        shutil.copy(ROOT / name, directory)
+    pin_versions(directory)
     return directory
 
 

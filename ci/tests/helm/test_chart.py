@@ -50,6 +50,11 @@ ACCEPTED = [
         {"shards": 3},
         ["name: events-ouzel-2\n", "port: 9195 }", "value: events-ouzel-$(INDEX).shop.svc.cluster.local,"],
     ),
+    (
+        "the schema registry",
+        {"http": {"enabled": True}},
+        ['OUZEL_HTTP\n              value: "8081"', "containerPort: 8081", "targetPort: registry", "- { port: 8081 }"],
+    ),
     ("further arguments", {"extraArgs": ["--accept-loss"]}, ['"--linger=5","--accept-loss"]']),
     (
         "a bucket",
@@ -136,6 +141,7 @@ REFUSED = [
     ({"replicas": 2}, "two nodes replicate no records"),
     ({"settings": {"num": {"partitions": 6}}}, "settings"),
     ({"settings": {"advertise": "example.com"}}, "the chart sets `advertise` itself"),
+    ({"settings": {"http": 8081}}, "the chart sets `http` itself"),
     ({"bucket": {"existingSecret": "key"}}, "set bucket.url"),
     ({"external": {"enabled": True}}, "set either external.host"),
     ({"external": {"enabled": True, "host": "example.com"}}, "each pod needs an address of its own"),
@@ -197,6 +203,11 @@ def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(kubern
 def test_the_chart_refuses_wrong_values(values, reason):
     said = helm("template", values, status=1)
     assert reason in said, said
+
+
+def test_the_defaults_leave_the_http_listener_out_so_that_an_older_image_accepts_them():
+    rendered = helm("template", {})
+    assert "OUZEL_HTTP" not in rendered and not re.search(r"\b8081\b", rendered)
 
 
 def test_helm_accepts_the_values_of_the_documentation():

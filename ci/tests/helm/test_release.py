@@ -22,6 +22,7 @@ VALUES = {
     "settings": {"num.partitions": 4},
     "topics": {"orders": {"partitions": 6, "replicationFactor": 3}},
     "users": {"shop": {"acls": SHOP_ACLS, "quota": {"produce": "10MiB"}}},
+    "http": {"enabled": True},
     "external": {"enabled": True, "host": "198.51.100.1{index}"},
     "serviceMonitor": {"enabled": True},
     "networkPolicy": {"admins": [{"podSelector": {}}]},
@@ -113,6 +114,18 @@ def test_commands_in_a_pod_see_the_settings_of_its_node(release):
     ), settings
     assert "s3://ouzel/tests" in release.cli.execute("doctor")
     assert "ssl.ca.location=/tmp/ouzel-ca.pem" in release.cli.execute("profile", "export", "--for", "librdkafka")
+
+
+def test_an_application_registers_a_schema_with_its_secret_at_the_url_in_the_notes(release, application):
+    [url] = re.findall(r"https://\S+:8081", release.helm("get", "notes", "ouzel"))
+    shop = release.secret("ouzel-user-shop")
+    curl = [
+        *("curl", "--silent", "--show-error", "--fail-with-body", "--user", f"shop:{shop['password']}"),
+        *("--cacert", release.kubernetes.write("ca.crt", shop["ca.crt"])),
+        *("--header", "Content-Type: application/json", "--data", json.dumps({"schema": '"string"'})),
+    ]
+    response = release.kubernetes.execute(*application.in_pod(*curl, f"{url}/subjects/orders-value/versions"))
+    assert json.loads(response)["id"] == 1, response
 
 
 def test_a_client_outside_reaches_each_pod_through_its_load_balancer(release, application):

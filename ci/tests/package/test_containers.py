@@ -152,6 +152,9 @@ def test_a_compose_file_serves_the_host_and_keeps_records_over_down_and_up(testb
         host.podman("healthcheck", "run", running[0])
         use()
         read_with_kcat(testbed, host, client, is_secure)
+        password = client.export("java")["password"] if is_secure else None
+        for node in range(nodes):
+            assert host.get(f"127.0.0.1:{8081 + node}", "/subjects", password).strip() == "[]"
         run("down")
 
 

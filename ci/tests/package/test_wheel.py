@@ -23,6 +23,10 @@ def test_brokers_share_no_topic(kafka, ouzel_broker):
     assert "orders" in topics(kafka) and "orders" not in topics(ouzel_broker.bootstrap_servers)
     urllib.request.urlopen(ouzel_broker.admin_url + "/ready").close()
 
+def test_a_broker_has_an_empty_schema_registry(ouzel_broker):
+    with urllib.request.urlopen(ouzel_broker.schema_registry_url + "/subjects") as response:
+        assert response.read() == b"[]"
+
 def test_a_wrong_setting_is_named():
     with pytest.raises(ouzel.StartError, match="no.such.key"):
         ouzel.Broker(settings={"no.such.key": 1})
@@ -54,7 +58,7 @@ def test_the_examples_of_the_documentation_pass_and_leave_no_data(testbed, pytho
     blocks = re.findall(
         r"```python\n(.*?)```", install.contents(f"{command.ROOT}/docs/getting-started/pytest.md"), re.DOTALL
     )
-    assert "3 passed" in python("".join(blocks) + FURTHER_TESTS, "-m", "pytest", "-Werror")
+    assert "4 passed" in python("".join(blocks) + FURTHER_TESTS, "-m", "pytest", "-Werror")
     assert not list(Path(testbed.directory).glob("ouzel-test-*"))
 
 

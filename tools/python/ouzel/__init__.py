@@ -19,6 +19,7 @@ _SETTINGS = {
     "kafka": "127.0.0.1:0",
     "native": "127.0.0.1:0",
     "admin": "127.0.0.1:0",
+    "http": "127.0.0.1:0",
     "shards": 1,
     "journal.bytes.max": "32MiB",
     "memory.bytes.max": "64MiB",
@@ -39,6 +40,7 @@ class Broker:
 
     bootstrap_servers: str
     admin_url: str
+    schema_registry_url: str
 
     def __init__(self, *, topics: Iterable[str] = (), settings: Mapping[str, object] | None = None) -> None:
         flags = [f"--set={key}={_text(value)}" for key, value in {**_SETTINGS, **(settings or {})}.items()]
@@ -62,6 +64,7 @@ class Broker:
             addresses = self._read_addresses(process.stdout)
             self.bootstrap_servers = addresses["kafka"]
             self.admin_url = f"http://{addresses['admin']}"
+            self.schema_registry_url = f"http://{addresses['http']}"
             self._cleanup = cleanup.pop_all()
 
     def __enter__(self) -> Broker:
@@ -86,7 +89,7 @@ class Broker:
                 raise StartError(f"ouzel is not ready after {_START_S_MAX} s:\n{self.log()}")
 
         addresses = dict(word.split("=", 1) for word in output.readline().split() if "=" in word)
-        if not {"kafka", "admin"} <= addresses.keys():
+        if not {"kafka", "admin", "http"} <= addresses.keys():
             raise StartError(f"ouzel did not start its listeners:\n{self.log()}")
         return addresses
 

@@ -13,7 +13,7 @@ def pytest_configure(config):
 
 @pytest.fixture
 def ouzel_broker(request):
-    """An empty broker for this test alone. Kafka clients connect to its `bootstrap_servers`."""
+    """An empty broker for this test alone. Clients use its `bootstrap_servers` and `schema_registry_url`."""
     marker = request.node.get_closest_marker("ouzel", pytest.mark.ouzel.mark)
     with Broker(*marker.args, **marker.kwargs) as broker:
         yield broker

@@ -7,9 +7,9 @@
 {{- if or (gt (len (include "ouzel.name" .)) 49) (not (regexMatch "^[a-z][-a-z0-9]*$" .Release.Name)) -}}
   {{- fail "the name of the release does not fit a Service: use up to 43 letters, digits and hyphens, and a letter first" -}}
 {{- end -}}
-{{- range list "data_dir" "node.id" "join" "advertise" "kafka" "native" "admin" "peer" "shards" "token.file" "tls.names" -}}
+{{- range list "data_dir" "node.id" "join" "advertise" "kafka" "native" "admin" "http" "peer" "shards" "token.file" "tls.names" -}}
   {{- if hasKey $.Values.settings . -}}
-    {{- fail (printf "settings: the chart sets `%s` itself; see `shards`, `security` and `external` in values.yaml" .) -}}
+    {{- fail (printf "settings: the chart sets `%s` itself; see `shards`, `security`, `http` and `external` in values.yaml" .) -}}
   {{- end -}}
 {{- end -}}
 {{- if and (not .Values.bucket.url) (values .Values.bucket | compact) -}}

@@ -23,6 +23,10 @@ commands see them inside a pod. They aren't in a ConfigMap, because a mistake mu
   {{- $_ = set $settings "admin.hosts" (get $settings "admin.hosts" | append $names | compact | join ",") -}}
 {{- end -}}
 
+{{- if .Values.http.enabled -}}
+  {{- $_ = set $settings "http" "8081" -}}
+{{- end -}}
+
 {{- range $key, $value := pick .Values.bucket "url" "endpoint" "region" -}}
   {{- if $value }}{{ $_ = set $settings (print "remote.storage." $key) $value }}{{ end -}}
 {{- end -}}

@@ -19,6 +19,9 @@ spec:
     - from: {{ toJson . }}
       ports:
         - { port: 9092 }
+        {{- if $.Values.http.enabled }}
+        - { port: 8081 }
+        {{- end }}
         # Each shard has a port above the native one.
         - { port: 9192, endPort: {{ add 9192 $.Values.shards }} }
     {{- end }}

@@ -10,6 +10,10 @@ spec:
     - { name: kafka, port: 9092 }
     - { name: admin, port: 9191 }
     - { name: native, port: 9192 }
+    {{- if .Values.http.enabled }}
+    # A service mesh would expect plain text on a port called http. The named target skips pods that don't have it yet.
+    - { name: registry, port: 8081, targetPort: registry }
+    {{- end }}
 ---
 # The names by which nodes find each other, which they must do before they are ready.
 apiVersion: v1

@@ -90,6 +90,9 @@ spec:
             {{- end }}
             - { name: admin, containerPort: 9191 }
             - { name: native, containerPort: 9192 }
+            {{- if .Values.http.enabled }}
+            - { name: registry, containerPort: 8081 }
+            {{- end }}
           resources: {{ toJson .Values.resources }}
           # A node that waits for a majority, or copies for hours, must not be restarted.
           startupProbe:
