@@ -34,10 +34,10 @@ class Backups:
         return json.loads(self.run("backup", "list", "--json", "--from", self.url, *flags))["backups"]
 
     @contextlib.contextmanager
-    def restored(self, backup):
-        """Yields a running node with a result of `create`."""
+    def restored(self, backup, **arguments):
+        """Yields a running node with a result of `create`. The other arguments are those of `brokers.Ouzel`."""
         settings = {**self.settings, "remote.storage.read.only": "true", "group.initial.rebalance.delay.ms": 0}
-        node = brokers.Ouzel(self.testbed.binary, self.testbed.mkdir("restored"), settings=settings)
+        node = brokers.Ouzel(self.testbed.binary, self.testbed.mkdir("restored"), settings=settings, **arguments)
         self.run("backup", "restore", "--from", self.url, *backup, "--data-dir", node.data)
         yield self.testbed.start(node)
         node.kill()

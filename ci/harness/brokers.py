@@ -99,17 +99,18 @@ class Broker(Child):
 
 class Ouzel(Broker):
     """An ouzel, with `settings` in place of its defaults. Without `shards`, it has one for each core. It ends with its
-    standard input, so it never outlives the suite.
+    standard input, so it never outlives the suite. With `has_http`, it serves the schema registry at `http_listener`.
     """
 
     name, says_ready = "ouzel", True
 
-    def __init__(self, binary, directory, shards=1, settings=None, extra=(), **rest):
+    def __init__(self, binary, directory, shards=1, settings=None, extra=(), has_http=False, **rest):
         super().__init__(directory, **rest)
         self.binary, self.shards, self.settings, self.extra = os.path.abspath(binary), shards, settings or {}, extra
         # The ports stay the same after a restart. Each shard listens on one of the ports after the first.
         first = free_ports(2 + (shards or os.cpu_count()))
         self.admin, self.native = f"127.0.0.1:{first}", f"127.0.0.1:{first + 1}"
+        self.http_listener = f"127.0.0.1:{free_ports()}" if has_http else None
 
     def command(self):
         settings = [word for name, value in self.settings.items() for word in ("--set", f"{name}={value}")]
@@ -124,6 +125,7 @@ class Ouzel(Broker):
             self.native,
             "--admin",
             self.admin,
+            *(["--http", self.http_listener] if self.http_listener else []),
             *(["--shards", self.shards] if self.shards else []),
             *settings,
             *self.extra,

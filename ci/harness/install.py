@@ -26,10 +26,23 @@ PYPI = (
     "cramjam==2.14.0",
     "lz4==4.4.5",
     "zstandard==0.25.0",
+    # The oracle for the registry's compatibility check.
+    "avro==1.12.2",
     # The tests import the clients, so pytest runs in the same environment.
     "pytest==9.2.0",
     "pytest-xdist==3.9.0",
     "pytest-timeout==2.4.0",
+)
+# Confluent's serializers for Python, and the compiler of Protobuf.
+SERIALIZERS = (
+    "serializers",
+    (
+        "confluent-kafka[avro,json,protobuf]==2.16.1",
+        "fastavro==1.14.0",
+        "jsonschema==4.26.0",
+        "protobuf==7.37.1",
+        "grpcio-tools==1.86.1",
+    ),
 )
 # Kafka's clients, tools and broker.
 MAVEN = (f"org.apache.kafka:kafka_2.13:{KAFKA}", f"org.apache.kafka:kafka-tools:{KAFKA}")

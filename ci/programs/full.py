@@ -28,6 +28,7 @@ NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
 # The modules of ci/tests/security that have a step of their own. The timed ones judge a rate or a deadline.
 TIMED_SECURITY = ("permissions", "impostors", "strangers", "sessions", "quotas")
 SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
+REGISTRY_CLIENTS = " ".join(f"ci/tests/registry/test_{name}.py" for name in ("serializers", "guide", "avro_oracle"))
 # This test switches on a mutation, which only the dev build has.
 TIER_MUTATION = "a_log_start_that_no_tier_covers"
 
@@ -97,6 +98,7 @@ BUILDS = [
 MUTATIONS = [
     simulator("sim-mutations-cluster", 200, "cluster --mutations"),
     on_dev("mutations-storage", 150, f"ci/pytest ci/tests/power_cut --mutations -n 2 {UNTIMED}", Load.COMPUTES),
+    on_dev("registry-faults-mutations", 40, "ci/pytest ci/tests/registry/test_faults.py --mutations", Load.COMPUTES),
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
@@ -138,6 +140,8 @@ WAITING = [
         "restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"
     ),
     on_release("restore-topic", 90, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
+    on_release("registry-clients", 240, f"ci/pytest {REGISTRY_CLIENTS}"),
+    on_release("registry-faults-losses", 120, "ci/pytest ci/tests/registry/test_faults.py"),
     on_release("formats", 60, "ci/pytest ci/tests/formats"),
     on_release("bucket", 200, "ci/pytest ci/tests/bucket -m 'slow or full'"),
     on_release("tiers", 120, f"ci/pytest ci/tests/tiers -m 'slow or full' -k 'not {TIER_MUTATION}'"),
@@ -183,6 +187,7 @@ STALLING = [
         "--seed 1 --minutes 0 --serial --shards 16 --no-bucket --faults kill-all,cut,port,clock,wipe,journal,segment,index,metadata",
     ),
     nemesis("topic-restore", 240, "--seed 1 --scenario topic-restore"),
+    on_release("registry-faults", 180, "ci/nemesis --seed 1 --scenario registry", Load.STALLS),
     nemesis("planted", 80, "--planted"),
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
     nemesis(

@@ -50,6 +50,7 @@ and copy a topic exactly once. Their processes are killed, or paused and replace
 
 The scenario topic-restore has its own load and faults. It restores a deleted topic, replaces one that the clients have
 created again, and kills a node before a deletion and during a restore.
+The scenario registry has twenty clients of the schema registry as its load, and each fault of its own list once.
 
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five
 minutes takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
@@ -83,6 +84,7 @@ SCENARIOS = {
     "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
     "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
     "topic-restore": "deletes and restores topics while their producers, consumers and workers keep running",
+    "registry": "registers, looks up and deletes schemas at every node during kills, pauses and cuts",
     "planted": "breaks each rule on purpose, and passes if the checks notice",
 }
 WITH_FAULTS = ("overlaps", "serial")
@@ -204,6 +206,8 @@ def arguments():
     asked.transactions |= asked.scenario == "overlaps"
     if asked.scenario == "topic-restore" and (asked.secure or not asked.has_bucket):
         parser.error("the scenario topic-restore needs a bucket, and does not work with --secure")
+    if asked.scenario == "registry" and asked.secure:
+        parser.error("the scenario registry does not work with --secure")
     asked.has_bucket &= asked.scenario in (*WITH_FAULTS, "topic-restore")
     if not asked.has_bucket and bucket.FAULTS.keys() & (asked.faults or []):
         parser.error("this run has no bucket that could fail")

@@ -44,6 +44,7 @@ TIMED_CHECKS = (
     "elections",
     "lag",
     "traffic",
+    "starved",
 )
 
 Violation = collections.namedtuple("Violation", "check text at", defaults=[None])

@@ -26,6 +26,7 @@ from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
 from programs.nemesis.overlaps import run as overlaps
+from programs.nemesis.registry import run as registry
 from programs.nemesis.runbooks.operator import Operator
 from programs.nemesis.soak import meter
 from programs.nemesis.soak import run as soak
@@ -66,6 +67,8 @@ def main():
         memory_mib=job.memory_mib,
         shard_counts=[job.shards] if job.shards else machines.TINY_SHARDS if job.aged or job.soak else machines.SHARDS,
     )
+    if job.scenario == "registry":
+        registry.prepare(cluster)
     shards = [node.shards for node in cluster.nodes]
     try:
         with cluster, cluster.keeping_data(job.keep):
@@ -87,6 +90,8 @@ def play(job, cluster, directory):
         return slow_links.play(cluster)
     if job.scenario == "silent-leader":
         return silent_leader.play(cluster, install.Installed(), directory)
+    if job.scenario == "registry":
+        return registry.play(cluster, job.seed)
     parts = cluster, install.Installed(), directory, job.seed
     if job.scenario == "topic-restore":
         return topic_restore.play(*parts)

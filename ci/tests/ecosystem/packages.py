@@ -36,11 +36,6 @@ TERRAFORM_PROVIDER = ("ecosystem/terraform-provider", "github.com/Mongey/terrafo
 # From PyPI: the framework, its Kafka client and its state store.
 FAUST = ("ecosystem/faust", ("faust-streaming==0.15.3", "aiokafka==0.14.0", "rocksdict==0.3.29"))
 QUIX = ("ecosystem/quix", ("quixstreams==3.28.1", "confluent-kafka==2.12.2", "rocksdict==0.3.29"))
-# From PyPI: the serializers, and the compiler of Protobuf.
-SERIALIZERS = (
-    "ecosystem/serializers",
-    ("confluent-kafka[avro,protobuf]==2.16.1", "fastavro==1.14.0", "protobuf==7.37.1", "grpcio-tools==1.86.1"),
-)
 
 
 def path(*parts):

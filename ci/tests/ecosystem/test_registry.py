@@ -1,26 +1,28 @@
 """Apicurio Registry keeps its schemas in the broker. Stock serializers write Avro and Protobuf, and the console and the
-command line decode them. The settings and the first producer are those of docs/guides/schema-registry.md.
+command line decode them. The records stay readable after `ouzel schema copy` has moved their schemas to the built-in
+registry. The settings, the first producer and the copy are those of docs/guides/schema-registry.md.
 """
 
 import glob
 import json
 import os
-import re
 import subprocess
 import urllib.error
 import urllib.request
 
 import pytest
 
-from harness import brokers, cache, command, install
+from harness import brokers, cache, install
 from harness.program import Program
+from harness.registry import Registry
 from harness.results import WITHIN_S, until
+from harness.runbook import Section
 
 from . import packages
 
 pytestmark = pytest.mark.full
 
-PAGE = install.contents(os.path.join(command.ROOT, "docs", "guides/schema-registry.md"))
+PAGE = "guides/schema-registry.md"
 PORT = brokers.free_ports(2)
 URL = f"http://127.0.0.1:{PORT}/apis/ccompat/v7"
 JOURNAL = "kafkasql-journal"
@@ -37,10 +39,6 @@ PARCELS = [
         "labels": [{"text": "fragile"}, {"text": "cold"}],
     }
 ]
-
-
-def block(language):
-    return re.search(rf"^```{language}\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)[1]
 
 
 def order_schema(*more):
@@ -119,7 +117,8 @@ def registry_of(bootstrap, installed, directory):
     settings = os.path.join(directory, "registry.properties")
     with open(settings, "w") as file:
         file.write(
-            block("properties")
+            Section(PAGE, "Use Apicurio or Karapace instead")
+            .blocks("properties")
             .replace("localhost:9092", bootstrap)
             .replace("=8081", f"={PORT}")
             .replace("=8082", f"={PORT + 1}")
@@ -142,7 +141,7 @@ class Serializers:
     """The programs that use the serializers of confluent-kafka."""
 
     def __init__(self, bootstrap, installed, directory):
-        self.bootstrap, self.interpreter, self.directory = bootstrap, installed.python(*packages.SERIALIZERS), directory
+        self.bootstrap, self.interpreter, self.directory = bootstrap, installed.python(*install.SERIALIZERS), directory
         self.python(
             "-m",
             "grpc_tools.protoc",
@@ -165,11 +164,11 @@ class Serializers:
             env={**os.environ, "PYTHONPATH": self.directory},
         ).stdout
 
-    def run(self, *words, values=()):
+    def run(self, *words, values=(), url=URL):
         output = self.python(
             packages.path("applications", "serializers.py"),
             self.bootstrap,
-            URL,
+            url,
             *words,
             lines="".join(json.dumps(value) + "\n" for value in values),
         )
@@ -188,9 +187,22 @@ def in_console(broker, topic):
     ]
 
 
-def in_command_line(broker, topic):
-    lines = broker.run("consume", topic, "-e", "--schema-registry", URL, "--format", r"[%k,%v]\n")
+def in_command_line(broker, topic, url=URL):
+    lines = broker.run("consume", topic, "-e", "--schema-registry", url, "--format", r"[%k,%v]\n")
     return [json.loads(line) for line in lines.splitlines()]
+
+
+def copy_to_built_in_registry(testbed):
+    """Copies all schemas to a new node. Returns the URL of its registry."""
+    node = testbed.ouzel(has_http=True)
+    with Section(PAGE, "Move from another registry") as steps:
+        steps.run_rest(node, replaced={"http://old.lan:8081": URL})
+    assert node.run("schema", "copy", "--from", URL).startswith("copied 0 versions"), "a second copy adds nothing"
+
+    built_in = Registry.of(node)
+    copied = {(row["subject"], row["version"]): row["id"] for row in built_in.versions()}
+    assert copied == {place: schema["id"] for place, schema in schemas().items()}, "all versions keep their ids"
+    return built_in.url
 
 
 def test_schemas_survive_kills_and_decode_records(testbed, new_kafka):
@@ -206,7 +218,7 @@ def test_schemas_survive_kills_and_decode_records(testbed, new_kafka):
         "its topic keeps all records"
     )
     assert request("/config")[1] == {"compatibilityLevel": "BACKWARD"}, "it takes a rule of compatibility"
-    serializers.python("-c", block("python"), kafka.bootstrap, URL)
+    serializers.python("-c", Section(PAGE, "Produce from Python").blocks("python"), kafka.bootstrap, URL)
     serializers.run("orders", "write", order_schema(COUNT | {"default": 1}), values=ORDERS[1:])
     serializers.run("parcels", "write", values=PARCELS)
     stored = schemas()
@@ -237,3 +249,12 @@ def test_schemas_survive_kills_and_decode_records(testbed, new_kafka):
             shown = until(expected, lambda topic=topic: in_console(kafka.broker, topic), every_s=1)
             assert shown == expected, f"the console decodes {name}"
             assert in_command_line(kafka.broker, topic) == expected, f"ouzel consume decodes {name}"
+
+    if isinstance(kafka.broker, brokers.Ouzel):
+        url = copy_to_built_in_registry(testbed)
+        registry.kill()
+        for topic, values in ("orders", ORDERS), ("parcels", PARCELS), ("texts", PARCELS):
+            expected = [[f"id-{value['id']}", value] for value in values]
+            assert in_command_line(kafka.broker, topic, url) == expected, f"{topic} can be decoded after the copy"
+            if topic != "texts":
+                assert serializers.run(topic, "read", str(len(values)), url=url) == expected

@@ -31,6 +31,21 @@ tests:
             exp_annotations:
               summary: Shard 0 on a is stalled more than 1% of the time
               description: The log line "a task stalled its shard" names the task and the request. Report it as a bug.
+  # The nodes of this suite have room for more schemas than a test has time to register.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_registry_bytes{instance="a"}', values: 70+0x10 }
+      - { series: 'ouzel_registry_bytes{instance="b"}', values: 69+0x10 }
+      - { series: 'ouzel_registry_bytes_max{instance="a"}', values: 100+0x10 }
+      - { series: 'ouzel_registry_bytes_max{instance="b"}', values: 100+0x10 }
+    alert_rule_test:
+      - alertname: OuzelRegistryNearlyFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: a uses 70% of the memory for schemas
+              description: New schemas are rejected at the limit. Delete some permanently, or raise memory.bytes.max.
   # The nodes of a test share a large disk, and must not fill a tenth of it.
   - interval: 1m
     input_series:
