@@ -169,6 +169,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} is rejecting clients because it reached its limit for {{ $labels.table }}'
           description: See "A full table" in docs/guides/capacity.md.
+      - alert: OuzelRegistryNearlyFull
+        expr: ouzel_registry_bytes / ouzel_registry_bytes_max >= 0.7
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory for schemas'
+          description: New schemas are rejected at the limit. Delete some permanently, or raise memory.bytes.max.
       - alert: OuzelProducersForgotten
         expr: increase(ouzel_idempotent_producers_forgotten_early_total[10m]) > 0
         labels: { severity: critical }
