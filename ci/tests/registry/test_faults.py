@@ -95,15 +95,20 @@ def restore_copies(testbed, kept_count=BATCH_COUNT, flags=(), node_count=1):
     return issued.reused
 
 
-@without_mutations
-@pytest.mark.parametrize("kept_count", [BATCH_COUNT, 0], ids=["older-backup", "before-the-first-schema"])
-class TestRestores:
-    def test_no_id_is_reused_after_restoring_a_backup_twice(self, testbed, kept_count):
-        assert restore_backup(testbed, kept_count) == []
+at_each_age = pytest.mark.parametrize("kept_count", [BATCH_COUNT, 0], ids=["older-backup", "before-the-first-schema"])
 
-    @pytest.mark.parametrize("node_count", [1, 3])
-    def test_no_id_is_reused_after_starting_on_a_copy_twice(self, testbed, kept_count, node_count):
-        assert restore_copies(testbed, kept_count, node_count=node_count) == []
+
+@without_mutations
+@at_each_age
+def test_no_id_is_reused_after_restoring_a_backup_twice(testbed, kept_count):
+    assert restore_backup(testbed, kept_count) == []
+
+
+@without_mutations
+@at_each_age
+@pytest.mark.parametrize("node_count", [1, 3])
+def test_no_id_is_reused_after_starting_on_a_copy_twice(testbed, kept_count, node_count):
+    assert restore_copies(testbed, kept_count, node_count=node_count) == []
 
 
 @without_mutations
