@@ -121,9 +121,9 @@ fn judge(source: &str, line: &str) -> Option<String> {
     }
 }
 
-/// Replaces placeholders in braces by a name, and those of a node, a partition and an offset by a number.
+/// Replaces placeholders in braces by a name, and those of a node, a partition, an offset and an id by a number.
 fn filled_in(word: &str) -> String {
-    let numbers = ["{node}", "{index}", "{partition}", "{end}"];
+    let numbers = ["{node}", "{index}", "{partition}", "{end}", "{id}"];
     let word = numbers.iter().fold(word.to_owned(), |word, number| word.replace(number, "1"));
     let mut parts = word.split('{');
     let first = parts.next().unwrap_or_default().to_owned();

@@ -61,7 +61,7 @@ fn a_line_that_is_no_record_is_refused_with_its_number() {
         (r#"{"value":"a","headers":[{"value":"b"}]}"#, "no `name`"),
     ] {
         let output = broker.produce(&words("t -f json -H by=test"), &format!("{{\"value\":\"ok\"}}\n{line}\n"));
-        assert_refused(&output, &["line 2", reason, "the 1 before it"]);
+        assert_refused(&output, &["line 2", reason, "the record before it"]);
     }
     assert_eq!(broker.stdout(&words("consume t -e -f %h:%v;")), "by=test:ok;".repeat(7));
 }

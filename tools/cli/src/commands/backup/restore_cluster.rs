@@ -149,7 +149,7 @@ impl ClusterRestore<'_> {
         if backup.image.topic_named(SCHEMAS_TOPIC).is_some() {
             warnings.push(
                 "stop the producers that use schemas before you start this cluster, because they may have cached ids \
-                 that the backup does not have; `ouzel schema register --id` brings such a schema back"
+                 that the backup does not have; `ouzel schema register` with --id brings such a schema back"
                     .to_owned(),
             );
         }
