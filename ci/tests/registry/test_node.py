@@ -1,7 +1,5 @@
 """The registry as a part of a node: its topic, its listener, and what it costs a node that doesn't use it."""
 
-import itertools
-
 import pytest
 
 from harness import wire
@@ -15,7 +13,6 @@ pytestmark = pytest.mark.xdist_group("registry-node")
 
 COMPACTING = {
     "log.retention.check.interval.ms": 50,
-    "log.roll.ms": 100,
     "log.cleaner.min.cleanable.ratio": 0,
     "log.cleaner.delete.retention.ms": 1,
 }
@@ -32,7 +29,7 @@ def test_a_kill_and_a_compaction_keep_schemas_settings_and_the_memory_of_deleted
     registry.ok("PUT", "/config", {"compatibility": "FULL"})
     registry.ok("PUT", "/config/item", {"compatibility": "NONE"})
     registry.ok("PUT", "/mode/order", {"mode": "READONLY"})
-    highest = registry.register("purged", labelled("a secret"))
+    purged_id = registry.register("purged", labelled("a secret"))
     assert "a secret" in topic_text(node)
     registry.purge("/subjects/purged")
 
@@ -40,22 +37,25 @@ def test_a_kill_and_a_compaction_keep_schemas_settings_and_the_memory_of_deleted
         return [registry.versions(), *map(registry.get, ("/config", "/config/item", "/mode/order"))]
 
     def has_secret():
-        # Only an append ends the active segment of an internal topic, and compaction leaves that one alone.
-        registry.ok("PUT", "/config/busy", {"compatibility": next(levels)})
+        # Compaction leaves the active segment alone, and that of an internal topic only ends when it is full.
+        registry.register("filler", labelled("x" * 100_000))
+        registry.purge("/subjects/filler")
         return "a secret" in topic_text(node)
 
     before = state()
-    levels = itertools.cycle(["NONE", "FULL"])
+    node.run("topic", "alter", TOPIC, "--config", "segment.bytes=1048576")
     assert until(False, has_secret) is False, "compaction removes a deleted schema"
+    filler_id = registry.register("filler", labelled("the last"))
+    registry.purge("/subjects/filler")
     node.restart()
     registry.when_ready()
 
     assert state() == before
     assert registry.code("DELETE", "/subjects/item") == 42206
-    assert registry.code("GET", f"/schemas/ids/{highest}") == 40403
-    assert registry.register("new", labelled("new")) == highest + 1, "a restart neither reuses nor skips ids"
+    assert registry.code("GET", f"/schemas/ids/{purged_id}") == 40403
+    assert registry.register("new", labelled("new")) == filler_id + 1, "a restart neither reuses nor skips ids"
     registry.ok("PUT", "/mode/imported", {"mode": "IMPORT"})
-    assert registry.register_code("imported", labelled("other", id=highest, version=1)) == 42205
+    assert registry.register_code("imported", labelled("other", id=purged_id, version=1)) == 42205
 
 
 def test_clients_cannot_write_to_the_topic_or_delete_it(node, registry, subject):

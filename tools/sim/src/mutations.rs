@@ -268,9 +268,10 @@ mod tests {
     #[test]
     fn a_mutation_that_no_simulator_catches_has_a_test() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let text = ["broker/core/tests", "broker/transactions/tests", "storage/tests"]
-            .map(|tests| text_of(&root.join(tests)))
-            .concat();
+        let text =
+            ["broker/core/tests", "broker/schemas/src/registry/tests.rs", "broker/transactions/tests", "storage/tests"]
+                .map(|tests| text_of(&root.join(tests)))
+                .concat();
         for mutation in Simulator::Tests.mutations() {
             assert!(text.contains(&format!("{mutation:?}")), "no test names {mutation:?}");
         }
