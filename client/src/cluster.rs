@@ -197,6 +197,11 @@ impl Cluster {
         self.retried(|| self.ask_for_topic(name)).await
     }
 
+    /// Includes a topic in every refresh from now on. A lookup that doesn't find a topic takes it off that list.
+    pub(crate) fn keep_refreshing(&self, name: &str) {
+        self.topics.lock().insert(name.to_owned());
+    }
+
     /// Asks a broker for a topic once, and returns it even if it is being restored.
     pub(crate) async fn topic_in_any_state(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
         check_topic_name(name)?;

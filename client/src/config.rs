@@ -166,6 +166,7 @@ pub struct ProducerConfig {
     /// How long a transaction may stay open after its first write before the coordinator aborts it. This only applies
     /// to transactional producers, and cannot exceed the broker's `transaction.max.timeout.ms`. Defaults to 60 s.
     pub transaction_timeout: Duration,
+    pub(crate) reuses_builders: bool,
 }
 
 impl Default for ProducerConfig {
@@ -184,6 +185,7 @@ impl Default for ProducerConfig {
             idempotence: true,
             partitioner: Partitioner::default(),
             transaction_timeout: Duration::from_secs(60),
+            reuses_builders: true,
         }
     }
 }
@@ -205,6 +207,14 @@ setters!(ProducerConfig {
 });
 
 impl ProducerConfig {
+    /// Frees each batch's memory instead of reusing it, so that a small batch never holds the buffer of a large one.
+    /// The broker needs this, because the users of its producer may be hostile.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_buffer_reuse(self) -> Self {
+        Self { reuses_builders: false, ..self }
+    }
+
     pub(crate) fn check(&self) -> Result<(), ClientError> {
         if self.batch_bytes == 0 || self.batch_bytes > BATCH_BYTES_MAX {
             return Err(invalid("batch_bytes", "expected 1 byte to 64 MiB"));

@@ -150,6 +150,7 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
     };
     // A refused batch waits at least for its backoff. With newer metadata, the next attempt goes to the right shard.
     if results.iter().any(|result| result.as_ref().is_err_and(ClientError::wants_metadata)) {
+        batches.iter().for_each(|sending| shared.cluster.keep_refreshing(&sending.topic));
         if let Err(error) = shared.cluster.refresh(seen).await {
             tracing::debug!(%error, "metadata refresh failed");
         }

@@ -175,7 +175,7 @@ impl Accumulator {
         self.statistics.buffered_bytes -= batch.reserved_bytes;
         self.freed_bytes += batch.reserved_bytes;
         batch.completion.complete(result);
-        if self.spare.len() < SPARE_BUILDERS {
+        if self.config.reuses_builders && self.spare.len() < SPARE_BUILDERS {
             let mut builder = batch.builder;
             builder.clear();
             self.spare.push(builder);

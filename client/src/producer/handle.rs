@@ -43,11 +43,18 @@ impl Handle {
             // A full buffer does not close open batches early: under load it is often full, and the linger is short.
             Err(_) => shared.capacity.acquire_many(permits).await.map_err(|_| ClientError::Closed)?,
         });
+        let mut is_fresh = false;
         loop {
-            if let Some(delivery) = self.push(&record, permits, &mut reservation)? {
-                return Ok(delivery);
-            }
-            let topic = shared.cluster.topic(&record.topic).await?;
+            let topic = match self.push(&record, permits, &mut reservation) {
+                Ok(Some(delivery)) => return Ok(delivery),
+                Ok(None) => shared.cluster.topic(&record.topic).await?,
+                // The topic may have got more partitions since the last refresh.
+                Err(ClientError::UnknownPartition { .. }) if !is_fresh => {
+                    is_fresh = true;
+                    shared.cluster.fresh_topic(&record.topic).await?
+                }
+                Err(error) => return Err(error),
+            };
             shared.accumulator.lock().add_topic(&topic);
         }
     }
