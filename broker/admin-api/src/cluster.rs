@@ -106,7 +106,7 @@ pub struct Addresses {
     pub kafka: Option<String>,
     pub native: String,
     pub admin: Option<String>,
-    /// The listener for applications, which serves the schema registry.
+    /// The listener for applications, which accepts records and serves the schema registry.
     pub http: Option<String>,
     pub shards: Vec<String>,
 }

@@ -1,22 +1,27 @@
-//! Changes to topics, records and groups over HTTP. Topic changes are proposed on shard 0. Records and groups go
-//! through a client (`remote.rs`), so they get the same checks as for any other client.
+//! Changes to topics, records and groups over HTTP. Topic changes are proposed on shard 0. Records go through the
+//! node's shared producer (`producer.rs`), and groups through a client (`remote.rs`), so they get the same checks as
+//! for any other client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use bytes::Bytes;
 use ouzel_admin_api::{self as api, ResetTarget};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
-use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo, TopicPartition};
+use ouzel_client::{Client, ClientError, OffsetReset, ResetTo, TopicPartition};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId};
+use tokio::time::timeout;
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::remote::{CLIENT_TIMEOUT, Failure, LOOK_MS_MAX, RemoteClient};
+use super::producer::{self, NewRecord};
+use super::remote::{Failure, LOOK_MS_MAX, RemoteClient};
 use super::responses::{Created, HandlerResult, HttpError, Json, JsonBody, PathParams};
 use super::retention_check::{self, Change, Scope};
 use super::topics;
@@ -84,14 +89,25 @@ pub(super) async fn produce(
     PathParams(topic): PathParams<String>,
     body: JsonBody<api::NewRecord>,
 ) -> Result<Created<api::RecordProduced>, HttpError> {
-    let record = body.parse("produce a record")?;
-    let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX);
+    let api::NewRecord { partition, key, value, headers } = body.parse("produce a record")?;
+    let record = NewRecord {
+        partition: partition.map(PartitionIndex),
+        key: key.map(Bytes::from),
+        value: value.map(Bytes::from),
+        headers: headers.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
+    };
+
     let mut write = AuditedWrite { client: &client, topic: &topic, is_done: false };
-    let produced = remote.ask(|client| send_record(client, &topic, &record)).await;
-    write.is_done = produced.is_ok();
+    let producing = producer::produce(&admin, &client, &topic, || Ok(vec![record]));
+    let result = match timeout(Duration::from_millis(limits::ADMIN_TASK_MS_MAX), producing).await {
+        Ok(produced) => produced?.results.remove(0).map_err(Failure::from),
+        Err(_) => Err(Failure { code: None, message: "the partition's leader did not respond in time".to_owned() }),
+    };
+    write.is_done = result.is_ok();
     drop(write);
-    let (partition, offset) = produced.map_err(|failure| failed("the record", "produced", failure))?;
-    Ok(Created(api::RecordProduced { topic, partition: partition.0, offset: offset.0 }))
+
+    let stored = result.map_err(|failure| failed("the record", "produced", failure))?;
+    Ok(Created(api::RecordProduced { topic, partition: stored.partition.0, offset: stored.offset.0 }))
 }
 
 /// Deletes all records of a topic. Deletes none unless each partition has a leader that tells its end.
@@ -201,19 +217,6 @@ impl Drop for AuditedWrite<'_> {
     fn drop(&mut self) {
         self.client.authorizer.audit_write(self.topic, self.is_done);
     }
-}
-
-/// Produces a record with `acks=all`. Returns its partition and its offset.
-async fn send_record(
-    client: &Client,
-    topic: &str,
-    record: &api::NewRecord,
-) -> Result<(PartitionIndex, Offset), ClientError> {
-    let headers: Vec<_> = record.headers.iter().map(|(name, value)| (&**name, Some(value.as_bytes()))).collect();
-    let mut new = Record::to(topic).key(record.key.as_ref()).value(record.value.as_ref()).headers(&headers);
-    new.partition = record.partition.map(PartitionIndex);
-    let producer = client.producer(ProducerConfig::default().delivery_timeout(CLIENT_TIMEOUT))?;
-    producer.send(new).await.map(|sent| (sent.partition, sent.offset))
 }
 
 /// Plans a reset of a group without members.

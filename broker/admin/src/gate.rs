@@ -89,11 +89,6 @@ pub(super) fn require_login(router: Router<Arc<Admin>>, admin: &Arc<Admin>) -> R
     router.layer(from_fn_with_state((Arc::clone(admin), RequiredPermission::InBody), pass))
 }
 
-/// The start and the result of the last attempt to catch up for the `http` listener. That listener has far more
-/// concurrent requests than a shard's queue holds, so they share these calls.
-#[derive(Debug, Default)]
-pub(super) struct LastCatchUp(tokio::sync::Mutex<Option<(Instant, bool)>>);
-
 /// The client of a request that has passed the gate.
 #[derive(Clone, Debug)]
 pub(super) struct HttpClient {
@@ -200,20 +195,9 @@ async fn catch_up(admin: &Admin, port: Port) -> Result<(), HttpError> {
     Err(HttpError::unavailable("nothing was changed", why))
 }
 
-/// Returns the result of a call that has started after this request arrived, and only makes one if there is none.
-async fn share_catch_up(admin: &Admin) -> bool {
-    let arrived = Instant::now();
-    let mut last = admin.last_catch_up.0.lock().await;
-    if let Some((started, has_caught_up)) = *last
-        && started > arrived
-    {
-        return has_caught_up;
-    }
-
-    let started = Instant::now();
-    let has_caught_up = call_catch_up(admin).await;
-    *last = Some((started, has_caught_up));
-    has_caught_up
+/// Waits for the cluster's latest metadata, in one call for all concurrent requests. Returns whether it has arrived.
+pub(super) async fn share_catch_up(admin: &Admin) -> bool {
+    admin.last_catch_up.after(Instant::now(), call_catch_up(admin)).await
 }
 
 async fn call_catch_up(admin: &Admin) -> bool {

@@ -2,8 +2,9 @@
 //!
 //! It has its own port, threads and tokio runtime, so it cannot hold up a shard. It reaches the shards of its node
 //! through a [`BrokerHandle`] and only waits for them for a limited time (`shards.rs`). It reaches other nodes through
-//! those shards, or as an ordinary client (`remote.rs`). It also runs the schema registry (`registry.rs`),
-//! and leaves all parsing of schemas and their records to child processes.
+//! those shards, or as an ordinary client (`remote.rs`). It also produces the records that arrive over HTTP
+//! (`producer.rs`) and runs the schema registry (`registry.rs`), but leaves all parsing of schemas and their records to
+//! child processes.
 //!
 //! The same server runs the `http` listener for applications on a further thread, if the node has that listener
 //! (`applications.rs`).
@@ -17,6 +18,7 @@ mod api_thread;
 mod applications;
 mod backups;
 mod bucket;
+mod budget;
 mod changes;
 mod cluster;
 mod configuration;
@@ -44,6 +46,7 @@ mod open_connections;
 mod openapi;
 pub mod presets;
 mod process;
+mod producer;
 mod queues;
 mod quotas;
 mod records;
@@ -52,12 +55,14 @@ mod registry;
 mod remote;
 mod replica_sets;
 mod responses;
+mod rest_proxy;
 pub mod retention_check;
 mod routes;
 mod security;
 mod server;
 mod session;
 mod shards;
+mod shared_call;
 mod topics;
 mod traffic;
 mod transactions;
@@ -89,7 +94,10 @@ struct Admin {
     api_runtime: tokio::runtime::Handle,
     /// The runtime of the `http` listener's thread, which only exists if that listener does.
     http_runtime: Option<tokio::runtime::Handle>,
-    last_catch_up: gate::LastCatchUp,
+    http_responses: Arc<applications::ResponseCounts>,
+    /// Whether the last attempt to catch up with the cluster's metadata has succeeded.
+    last_catch_up: shared_call::SharedCall<bool>,
+    producer: producer::SharedProducer,
     node: NodeId,
     logins: Arc<logins::Logins>,
     /// The names of this host in the settings `admin.hosts` and `tls.names`.
@@ -149,7 +157,9 @@ impl AdminServer {
         let admin = Arc::new(Admin {
             api_runtime: api_thread.runtime.clone(),
             http_runtime: http_thread.as_ref().map(|thread| thread.runtime.clone()),
-            last_catch_up: gate::LastCatchUp::default(),
+            http_responses: Arc::default(),
+            last_catch_up: shared_call::SharedCall::default(),
+            producer: producer::SharedProducer::new(config.memory_bytes_max),
             logins: Arc::new(logins::Logins::new(Arc::clone(broker.security()))),
             host_names: config.admin_hosts.iter().chain(&config.security.names).cloned().collect(),
             registry: registry::Registry::new(broker.clone(), config.memory_bytes_max),
@@ -166,7 +176,7 @@ impl AdminServer {
             bucket: bucket::Location::of(config),
             backups: backups::Requests::default(),
         });
-        let budget = server::Budget::new(config.memory_bytes_max);
+        let budget = budget::Budget::new(config.memory_bytes_max);
         if let Some(http_runtime) = &admin.http_runtime {
             let listeners = server::adopt(sockets.http, http_runtime)?;
             http_runtime.spawn(server::serve_http(listeners, Arc::clone(&admin), Arc::clone(&budget)));

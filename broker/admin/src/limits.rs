@@ -17,15 +17,26 @@ pub(crate) const ADMIN_HEADER_MS_MAX: u64 = 5_000;
 pub(crate) const ADMIN_HEADER_BYTES_MAX: usize = 16 * 1024;
 /// Age after which a connection of the admin server is closed with its next response.
 pub(crate) const ADMIN_CONNECTION_MS_MAX: u64 = 600_000;
-/// Time after which the `http` listener gives up a request.
-pub(crate) const HTTP_REQUEST_MS_MAX: u64 = 30_000;
-/// Time that it waits for the next request on a connection. Clients and load balancers reuse one for up to a minute.
+/// Time after which the `http` listener gives up a request, including the time for its body.
+pub(crate) const HTTP_REQUEST_MS_MAX: u64 = 60_000;
+/// Time in which a body must arrive, and the longest pause between two of its parts.
+pub(crate) const HTTP_BODY_MS_MAX: u64 = 30_000;
+pub(crate) const HTTP_BODY_PAUSE_MS_MAX: u64 = 10_000;
+/// Time for which a request to produce waits for its user's quota.
+pub(crate) const HTTP_QUOTA_WAIT_MS_MAX: u64 = 5_000;
+/// Time for which the shared producer tries to deliver a record.
+pub(crate) const HTTP_DELIVERY_MS_MAX: u64 = 15_000;
+/// Records in one request.
+pub(crate) const HTTP_RECORD_COUNT_MAX: usize = 10_000;
+/// Memory that is reserved for each record besides its own bytes, for its result and its entry in the response.
+pub(crate) const HTTP_RECORD_OVERHEAD_BYTES: usize = 384;
+/// Time that the listener waits for the next request on a connection. Load balancers reuse one for up to a minute.
 pub(crate) const HTTP_IDLE_MS_MAX: u64 = 75_000;
 /// Largest body of a request to that listener, or to the registry on the admin port.
 pub(crate) const HTTP_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest such body, and largest response of that listener, whose memory is not taken from the budget.
 pub(crate) const HTTP_UNCOUNTED_BYTES_MAX: usize = 16 * 1024;
-/// That budget is the node's memory divided by this, plus a reserve of the same size.
+/// Each budget (`budget.rs`) is the node's memory divided by this, plus a reserve of the same size.
 pub(crate) const HTTP_BUDGET_DIVISOR: u64 = 64;
 pub(crate) const HTTP_BUDGET_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// Largest response to a change that is sent even if the budget is used up. It fits the versions of a deleted subject.
@@ -84,7 +95,12 @@ pub(crate) const ACL_CHANGE_COUNT_MAX: usize = 100;
 // A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
 // than 128.
 const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_RESPONSE_BYTES_MAX);
-const _: () = assert!(HTTP_BODY_BYTES_MAX as u64 <= HTTP_BUDGET_BYTES_MIN);
+// The largest request fits into a budget, with a key and headers from the head of the request.
+const _: () = assert!(
+    (HTTP_BODY_BYTES_MAX + ADMIN_HEADER_BYTES_MAX + HTTP_RECORD_COUNT_MAX * HTTP_RECORD_OVERHEAD_BYTES) as u64
+        <= HTTP_BUDGET_BYTES_MIN
+);
+const _: () = assert!(HTTP_BODY_MS_MAX + HTTP_QUOTA_WAIT_MS_MAX + HTTP_DELIVERY_MS_MAX < HTTP_REQUEST_MS_MAX);
 const _: () = assert!(ADMIN_TASK_MS_MAX + ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);
 // A request to the admin server asks shards up to three times in a row.
 const _: () = assert!(3 * ADMIN_RESPONSE_MS_MAX < ADMIN_REQUEST_MS_MAX);

@@ -8,6 +8,7 @@
 //! A counter that is summed over shards must not fall because one shard did not respond, so that shard's last response
 //! is used instead.
 
+mod applications;
 mod bounded_tables;
 mod bucket;
 mod cluster;
@@ -92,6 +93,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
     node(&mut text, admin, view.map(|view| &*view.image));
     host::write(&mut text, admin.started);
     security::write(&mut text, admin.broker.security().metrics());
+    applications::write(&mut text, &admin.http_responses);
     registry::write(&mut text, &admin.registry.log);
     let responses = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();

@@ -3,8 +3,10 @@
 //! superuser, so check the caller's permissions first. It runs inside the node, so it has the node's limits.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use ouzel_broker::admin::Keys;
 use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::TOKEN_USER;
@@ -59,16 +61,9 @@ impl<'a> RemoteClient<'a> {
         self
     }
 
-    /// Returns the settings for a new connection. Until this node enforces security, other nodes may have no token.
+    /// Returns the settings for a new connection.
     pub(super) fn config(&self) -> ClientConfig {
-        let keys = self.admin.broker.security().keys().filter(|_| self.admin.logins.is_enforcing());
-        ClientConfig::default()
-            .name(self.name.clone())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .request_timeout(CLIENT_TIMEOUT)
-            .operation_timeout(CLIENT_TIMEOUT)
-            .decoded_bytes_max(ADMIN_BATCH_OPENED_BYTES_MAX)
-            .security(keys.map(|keys| token_security(&keys.keyring)).unwrap_or_default())
+        client_config(&self.name, login_keys(self.admin).as_deref())
     }
 
     /// Sends a request. A failure becomes a refusal that says that `subject` cannot be shown.
@@ -87,15 +82,36 @@ impl<'a> RemoteClient<'a> {
         &'r self,
         request: impl FnOnce(&'r Client) -> F,
     ) -> Result<T, Failure> {
-        let mut address = self.admin.broker.addresses().native;
-        if address.ip().is_unspecified() {
-            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
-        }
         let late = |_| Failure { code: None, message: "a leader or coordinator did not respond in time".to_owned() };
-        let client = self.client.get_or_try_init(|| Client::connect(address.to_string(), self.config()));
+        let client = self.client.get_or_try_init(|| Client::connect(own_address(self.admin), self.config()));
         let client = timeout_at(self.ends, client).await.map_err(late)??;
         timeout_at(self.ends, request(client)).await.map_err(late)?.map_err(Into::into)
     }
+}
+
+/// Returns the address at which this node reaches its own native listener.
+pub(super) fn own_address(admin: &Admin) -> String {
+    let mut address = admin.broker.addresses().native;
+    if address.ip().is_unspecified() {
+        address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+    }
+    address.to_string()
+}
+
+/// Returns the keys for a client's login. Until this node enforces security, other nodes may have no token.
+pub(super) fn login_keys(admin: &Admin) -> Option<Arc<Keys>> {
+    admin.broker.security().keys().filter(|_| admin.logins.is_enforcing())
+}
+
+/// Returns the settings of a client inside the node.
+pub(super) fn client_config(name: &str, keys: Option<&Keys>) -> ClientConfig {
+    ClientConfig::default()
+        .name(name)
+        .connect_timeout(CONNECT_TIMEOUT)
+        .request_timeout(CLIENT_TIMEOUT)
+        .operation_timeout(CLIENT_TIMEOUT)
+        .decoded_bytes_max(ADMIN_BATCH_OPENED_BYTES_MAX)
+        .security(keys.map(|keys| token_security(&keys.keyring)).unwrap_or_default())
 }
 
 /// Returns the TLS and the authentication of a client that has the cluster token. They fit every node at any address,

@@ -3,6 +3,7 @@
 
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
@@ -23,6 +24,10 @@ use crate::limits::ADMIN_LIST_BYTES_MAX;
 pub(super) struct HttpError {
     status: StatusCode,
     body: ErrorBody,
+    /// The code in Confluent's APIs, if it is more specific than the status.
+    code: Option<u32>,
+    /// The value of `Retry-After`, which is only sent with status 429.
+    retry_after_s: u64,
 }
 
 impl HttpError {
@@ -38,12 +43,15 @@ impl HttpError {
 
     /// Returns an error response with this status.
     pub(super) fn of(status: StatusCode, what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { status, body: ErrorBody { what: what.into(), why: why.into(), blockers: Vec::new() } }
+        let body = ErrorBody { what: what.into(), why: why.into(), blockers: Vec::new() };
+        Self { status, body, code: None, retry_after_s: 1 }
     }
 
     /// Returns a 409 response that lists the blockers.
     pub(super) fn conflict(what: &str, blockers: Vec<String>) -> Self {
-        Self { status: StatusCode::CONFLICT, body: ErrorBody { what: what.into(), why: blockers.join("; "), blockers } }
+        let mut error = Self::of(StatusCode::CONFLICT, what, blockers.join("; "));
+        error.body.blockers = blockers;
+        error
     }
 
     /// Returns a response with the status that suits an error code.
@@ -69,6 +77,20 @@ impl HttpError {
     /// Returns a 503 response: the request needs `shard`, which did not respond.
     pub(super) fn by_shard(shard: ShardIndex, why: NoResponse) -> Self {
         Self::unavailable(format!("shard {shard} is not responding"), why.to_string())
+    }
+
+    /// Sets the code that the `http` listener sends.
+    pub(super) fn with_code(self, code: u32) -> Self {
+        Self { code: Some(code), ..self }
+    }
+
+    /// Sets the time after which the client should try again.
+    pub(super) fn retry_after(self, pause: Duration) -> Self {
+        Self { retry_after_s: pause.as_secs() + 1, ..self }
+    }
+
+    pub(super) fn code(&self) -> Option<u32> {
+        self.code
     }
 
     pub(super) fn status(&self) -> StatusCode {
@@ -97,7 +119,7 @@ impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(&self.body)).into_response();
         if self.status == StatusCode::TOO_MANY_REQUESTS {
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(self.retry_after_s));
         }
         // The `http` listener sends errors in another form (`applications.rs`).
         response.extensions_mut().insert(Arc::new(self));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, Enforcement};
-use ouzel_broker::admin::{FullSecurityReport, SecurityReports};
+use ouzel_broker::admin::{FullSecurityReport, HTTP_PRODUCER_NAME, SecurityReports};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::{Access, AccessChange};
 use ouzel_protocol::peer::{CaClient, SecurityDetails, SecurityReport, Violation};
@@ -123,7 +123,8 @@ impl Status {
         let reports = self.reports.iter().filter_map(|(node, report)| Some((*node, &report.as_ref()?.report)));
         let all = reports.flat_map(|(node, report)| report.violations.iter().map(move |one| (node, one)));
         all.filter(|(_, violation)| {
-            !violation.client_id.starts_with(CLIENT_NAME) && violation.client_id != PROBE_CLIENT_NAME
+            let name = violation.client_id.as_str();
+            !name.starts_with(CLIENT_NAME) && ![HTTP_PRODUCER_NAME, PROBE_CLIENT_NAME].contains(&name)
         })
     }
 

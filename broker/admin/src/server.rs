@@ -6,9 +6,8 @@
 //! been written (`server/delivery.rs`).
 //!
 //! The `http` listener has no turns, because a request that waits for a leader must not hold up lookups. It limits the
-//! memory of large bodies and responses instead (`server/budget.rs`).
+//! memory of large bodies and responses instead (`budget.rs`).
 
-mod budget;
 mod delivery;
 mod opening;
 mod request_body;
@@ -40,13 +39,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
+use super::applications::{Api, ResponseCounts};
+use super::budget::{Budget, Reservation};
 use super::logins::{HttpConnection, Logins, Origin, Port};
 use super::open_connections::{ActiveRequests, OpenConnections};
 use super::responses::HttpError;
 use super::{Admin, applications, guard, routes};
 use crate::limits;
-pub(super) use budget::Budget;
-use budget::Reservation;
 use delivery::{Parts, ResponseGuards, Socket};
 use request_body::RequestBody;
 pub(crate) use turns::Turns;
@@ -85,8 +84,9 @@ pub(super) async fn serve_admin(listeners: Vec<TcpListener>, admin: Arc<Admin>, 
 pub(super) async fn serve_http(listeners: Vec<TcpListener>, admin: Arc<Admin>, budget: Arc<Budget>) {
     let open = OpenConnections::new(admin.broker.http_connections_max(), true);
     let host_names = guard::names_for_applications(&admin);
+    let response_counts = Arc::clone(&admin.http_responses);
     let server = Server::new(Port::Http, Arc::clone(&admin.logins), applications::router(admin), budget);
-    accept(listeners, open, Arc::new(Server { host_names, ..server })).await;
+    accept(listeners, open, Arc::new(Server { host_names, response_counts, ..server })).await;
 }
 
 async fn accept(listeners: Vec<TcpListener>, mut open: OpenConnections, server: Arc<Server>) {
@@ -128,6 +128,7 @@ struct Server {
     probe_turns: Arc<Turns>,
     /// The configured names that the `http` listener accepts in `Host`.
     host_names: Vec<String>,
+    response_counts: Arc<ResponseCounts>,
     /// The time limit for one part of a response.
     part: Duration,
 }
@@ -153,6 +154,7 @@ impl Server {
             turns: Turns::new(shared_count, limits::ADMIN_REQUEST_COUNT_MAX - shared_count),
             probe_turns: Turns::new(PROBE_COUNT_MAX, 0),
             host_names: Vec::new(),
+            response_counts: Arc::default(),
             part: Duration::from_millis(delivery::PART_MS_MAX),
         }
     }
@@ -174,9 +176,11 @@ impl Server {
             let active_requests = active_requests.clone();
             let handing = handing.clone();
             async move {
+                let api = Api::of_path(request.uri().path());
                 let (mut response, guards) = server.respond(request, &connection, &active_requests).await;
                 if port == Port::Http {
-                    response = applications::finish(response);
+                    response = applications::finish(api, response);
+                    server.response_counts.add(api, response.status());
                 }
                 if Instant::now() >= until || connection.has_expired_certificate() {
                     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -202,6 +206,7 @@ impl Server {
         let (head, body) = request.into_parts();
         let mut body = RequestBody::new(body, &head.headers);
         let uri = head.uri.clone();
+        let is_change = !head.method.is_safe();
         let ms_max = match self.port {
             Port::Admin => limits::ADMIN_REQUEST_MS_MAX,
             Port::Http => limits::HTTP_REQUEST_MS_MAX,
@@ -214,7 +219,8 @@ impl Server {
         })
         .await;
         let Ok(handled) = handled else {
-            let why = format!("there was no response within {ms_max} ms");
+            let caveat = if is_change { ", but the request may have taken effect" } else { "" };
+            let why = format!("there was no response within {ms_max} ms{caveat}");
             return (HttpError::unavailable(format!("{} timed out", uri.path()), why).into_response(), None);
         };
 
@@ -261,17 +267,20 @@ impl Server {
         let busy = active_requests.begin();
         let identity = self.log_in(connection, &head.headers).await?;
         let received = self.receive(head, body, origin, identity, Some(&self.budget)).await?;
-        let response = self.route(received.request, received.reservation).await;
+        let mut response = self.route(received.request, received.reservation).await;
 
+        let handlers_reservation = response.extensions_mut().remove::<Arc<Reservation>>();
         let bytes = usize::try_from(response.body().size_hint().lower()).unwrap_or(usize::MAX);
         if bytes <= limits::HTTP_UNCOUNTED_BYTES_MAX {
             return Ok((response, None));
         }
-        // Status 429 would tell the client that its change was not made.
-        let reservation = if is_change && bytes <= limits::HTTP_CHANGE_RESPONSE_BYTES_MAX {
-            self.budget.overdraw(&received.holder, bytes)
-        } else {
-            self.budget.reserve(&received.holder, bytes).map_err(IntoResponse::into_response)?
+        let reservation = match handlers_reservation {
+            Some(reservation) => reservation,
+            // Status 429 would tell the client that its change was not made.
+            None if is_change && bytes <= limits::HTTP_CHANGE_RESPONSE_BYTES_MAX => {
+                Arc::new(self.budget.overdraw(&received.holder, bytes))
+            }
+            None => Arc::new(self.budget.reserve(&received.holder, bytes).map_err(IntoResponse::into_response)?),
         };
         let guards: ResponseGuards = Some(Box::new((reservation, busy)));
         Ok((response, guards))

@@ -141,6 +141,6 @@ pub(super) fn warnings(topic: &Topic) -> BTreeMap<String, String> {
     topic.warnings().into_iter().map(|warning| (warning.key.to_owned(), warning.message)).collect()
 }
 
-fn configs(image: &MetadataImage, topic: &Topic) -> BTreeMap<String, String> {
+pub(super) fn configs(image: &MetadataImage, topic: &Topic) -> BTreeMap<String, String> {
     image.described_settings(topic).into_iter().map(|entry| (entry.key.to_owned(), entry.value)).collect()
 }

@@ -16,5 +16,6 @@ pub(crate) mod keys;
 pub(crate) mod logins;
 pub(crate) mod maintenance;
 pub(crate) mod node_security;
+pub(crate) mod produce_quota;
 pub(crate) mod shown_ca;
 pub(crate) mod violations;

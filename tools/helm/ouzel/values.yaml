@@ -64,8 +64,8 @@ security:
   # Further names in the certificates. Those of the Services and of `external` are there already.
   tlsNames: []
 
-# The listener for applications on port 8081, which serves the schema registry with the TLS, users and ACLs of
-# `security`. Turning it on or off restarts all pods. Turn it off before you go back to a 0.1.0 image.
+# The listener for applications on port 8081, which accepts records and serves the schema registry, with the TLS,
+# users and ACLs of `security`. Turning it on or off restarts all pods. Turn it off before you go back to a 0.1.0 image.
 http:
   enabled: false
 

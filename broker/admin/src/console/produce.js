@@ -23,5 +23,6 @@ export function producePanel(topic, done) {
   };
   return panel("produce", "Produce a message", form(send, field("Key", key), field("Value", value, "sent as text, without a schema"),
     el("label", { class: "check" }, tombstone, " Null value (tombstone)"), field("Headers", headers, "one key=value per line"),
-    field("Partition", partition), el("button", { class: "main" }, "Produce")));
+    field("Partition", partition), el("button", { class: "main" }, "Produce")),
+    el("p", { class: "quiet" }, `Applications can POST records to /topics/${topic}/record on a node that was started with --http.`));
 }

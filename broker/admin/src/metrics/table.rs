@@ -243,6 +243,8 @@ metrics! {
     TOPIC_REMOTE = Gauge "ouzel_topic_remote_bytes" ["topic"]
         "Bytes in the bucket for the partitions that this node leads. Absent if there are none.";
 
+    HTTP_RESPONSES = Counter "ouzel_http_responses_total" ["api", "status"]
+        "Responses of the `http` listener. The API is `topics` for producing records, or `registry`.";
     REGISTRY_SCHEMAS = Gauge "ouzel_registry_schemas" [] "Schemas in the registry. Absent until this node has used it.";
     REGISTRY_SUBJECTS = Gauge "ouzel_registry_subjects" [] "Subjects with at least one version that is not deleted.";
     REGISTRY_BYTES = Gauge "ouzel_registry_bytes" [] "Estimated memory of the schema registry.";

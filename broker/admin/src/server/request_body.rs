@@ -9,10 +9,12 @@ use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use hyper::body::{Body as _, Incoming};
 use ouzel_protocol::holders::Holder;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::budget::{Budget, Reservation};
-use crate::limits::{ADMIN_BODY_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_UNCOUNTED_BYTES_MAX};
+use crate::budget::{Budget, Reservation};
+use crate::limits::{
+    ADMIN_BODY_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BODY_MS_MAX, HTTP_BODY_PAUSE_MS_MAX, HTTP_UNCOUNTED_BYTES_MAX,
+};
 use crate::responses::HttpError;
 
 /// The most bytes and time that we spend on a body that nobody needs.
@@ -41,6 +43,7 @@ impl RequestBody {
         let bytes_max = if budget.is_some() { HTTP_BODY_BYTES_MAX } else { ADMIN_BODY_BYTES_MAX };
         let content_length =
             self.incoming.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_MS_MAX);
         let mut whole = Vec::new();
         let mut reservation = None;
         let mut part = Bytes::new();
@@ -60,7 +63,12 @@ impl RequestBody {
             }
             whole.extend_from_slice(&part);
 
-            let Some(next) = self.next_part().await? else { return Ok((Bytes::from(whole), reservation)) };
+            let part_deadline = deadline.min(Instant::now() + Duration::from_millis(HTTP_BODY_PAUSE_MS_MAX));
+            let Some(next) = timeout_at(part_deadline, self.next_part()).await.map_err(|_| too_slow())?? else {
+                // Without a Content-Length, the buffer has room for the largest body.
+                whole.shrink_to_fit();
+                return Ok((Bytes::from(whole), reservation));
+            };
             part = next;
         }
     }
@@ -89,4 +97,13 @@ impl RequestBody {
         })?;
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
+}
+
+fn too_slow() -> HttpError {
+    let why = format!(
+        "it must arrive within {} s, and without a pause of {} s",
+        HTTP_BODY_MS_MAX / 1000,
+        HTTP_BODY_PAUSE_MS_MAX / 1000
+    );
+    HttpError::of(StatusCode::REQUEST_TIMEOUT, "the request body was rejected", why)
 }

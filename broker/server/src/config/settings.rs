@@ -202,8 +202,8 @@ const OF_BROKERS: &[Setting] = &[
         ),
     Setting::of_node("http", Kind::OptionalAddress, "none")
         .explain(
-            "Address of the HTTP listener for applications, which serves the schema registry; a port alone, like 8081, \
-             listens on the Kafka listener's address",
+            "Address of the HTTP listener for applications, which accepts records and serves the schema registry; a \
+             port alone, like 8081, listens on the Kafka listener's address",
         )
         .why("a node opens no port that you don't use"),
     Setting::of_node("admin.hosts", text("names, separated by commas", "host names, or none"), "none")

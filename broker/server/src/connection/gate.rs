@@ -26,6 +26,7 @@ use crate::security::authentication_thread::source_of;
 use crate::security::authorizer::Authorizer;
 use crate::security::bucket::BucketUser;
 use crate::security::node_security::SecurityMode;
+use crate::security::produce_quota::is_http_producer;
 use crate::security::shown_ca::ShownCa;
 use crate::security::violations::MissingSecurity;
 use crate::shard::state::ShardState;
@@ -277,6 +278,9 @@ impl Gate {
             self.shown_ca.iter().for_each(|shown_ca| shown_ca.follow(authorizer));
             decisions.clear();
             *sharers = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate].map(|key| {
+                if is_http_producer(authorizer) {
+                    return None;
+                }
                 let quota = authorizer.access.quota(authorizer.user(), &authorizer.client_id, key)?;
                 let bucket = self.state.security.buckets.of(key, quota, authorizer.holder(), self.state.shard.now());
                 let kept = sharers[key as usize].take().filter(|sharer| Arc::ptr_eq(&sharer.bucket, &bucket));

@@ -20,7 +20,8 @@ pub(crate) struct SettingArgs {
     /// Address of the admin listener [default: 127.0.0.1:9191]
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) admin: Option<String>,
-    /// Serve the schema registry to applications on this port, usually 8081 [default host: the Kafka listener's]
+    /// Accept records over HTTP and serve the schema registry on this port, usually 8081 [default host: the Kafka
+    /// listener's]
     #[arg(long, value_name = "[HOST:]PORT")]
     pub(crate) http: Option<String>,
     /// Host that clients should connect to, if the node is behind NAT, a port mapping or a load balancer; a port, if

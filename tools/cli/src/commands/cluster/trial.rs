@@ -286,6 +286,7 @@ Your browser will warn about the certificate. Add an exception for this site rat
 Kill node 1 with `kill -9 {kill}`. It starts again after {seconds} s and catches up.
 The console is at {console}/#/cluster
 The schema registry is at {schema_registry}
+Those URLs also accept records, in a POST to /topics/{TOPIC}/record
 Ctrl-C stops the nodes and {data} their data."
         )
     }

@@ -31,7 +31,7 @@ pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, has_c
 
     let mode = broker.security_mode();
     let console = of(ListenerProtocol::Admin).next().map(|admin| url(admin, mode) + "/").unwrap_or_default();
-    let registry = of(ListenerProtocol::Http).next().map(|http| url(http, mode));
+    let http = of(ListenerProtocol::Http).next().map(|http| url(http, mode));
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned()).display().to_string();
     let shards = broker.addresses().shards.len();
     let io = io_interface(broker.executor());
@@ -45,7 +45,7 @@ pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, has_c
             native,
             peer,
             console,
-            schema_registry = registry.as_deref(),
+            schema_registry = http.as_deref(),
             data_dir,
             "started"
         );
@@ -56,7 +56,8 @@ pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, has_c
     let rows = [
         ("Kafka clients", kafka.as_str()),
         ("Native clients", &native),
-        ("Schema registry", registry.as_deref().unwrap_or_default()),
+        ("HTTP producers", http.as_deref().unwrap_or_default()),
+        ("Schema registry", http.as_deref().unwrap_or_default()),
         ("Other nodes", &peer),
         ("Console", &console),
         ("Data directory", &data_dir),

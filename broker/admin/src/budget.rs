@@ -1,5 +1,6 @@
-//! Limits the memory of large request bodies and responses. Small ones are not counted, because the number of
-//! connections already limits them.
+//! Limits the memory that HTTP clients use, so that each holder leaves room for the others. A node has one budget for
+//! large request bodies and responses, and one for unacknowledged records. Small bodies and responses are not counted,
+//! because the number of connections already limits them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +12,7 @@ use crate::responses::HttpError;
 
 /// The memory that all holders share, with a reserve that the largest holder cannot use.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(super) struct Budget {
     capacity: Capacity,
     holdings: Mutex<Holdings>,
 }
@@ -26,21 +27,16 @@ pub(super) struct Reservation {
 
 impl Budget {
     /// Creates the budget of a node with this much memory.
-    pub(crate) fn new(memory_bytes_max: u64) -> Arc<Self> {
+    pub(super) fn new(memory_bytes_max: u64) -> Arc<Self> {
         let limit = (memory_bytes_max / HTTP_BUDGET_DIVISOR).max(HTTP_BUDGET_BYTES_MIN);
         Arc::new(Self { capacity: Capacity { limit, reserve: limit }, holdings: Mutex::default() })
     }
 
     /// Reserves bytes for a holder, or returns a 429 response if it has no room for them.
     pub(super) fn reserve(self: &Arc<Self>, holder: &Holder, bytes: usize) -> Result<Reservation, HttpError> {
-        let bytes = bytes as u64;
-        let mut holdings = self.holdings();
-        if !holdings.admits(holder, bytes, self.capacity) {
-            let what = format!("{holder} has too many large requests in progress");
-            return Err(HttpError::of(StatusCode::TOO_MANY_REQUESTS, what, "try again, or send fewer concurrently"));
-        }
-        holdings.add(holder, bytes);
-        Ok(Reservation { budget: Arc::clone(self), holder: holder.clone(), bytes })
+        let mut reservation = Reservation { budget: Arc::clone(self), holder: holder.clone(), bytes: 0 };
+        reservation.raise_to(bytes)?;
+        Ok(reservation)
     }
 
     /// Charges bytes to a holder even if it has no room for them.
@@ -50,8 +46,32 @@ impl Budget {
         Reservation { budget: Arc::clone(self), holder: holder.clone(), bytes }
     }
 
+    /// Returns the most that all holders can reserve together.
+    pub(super) fn bytes_max(&self) -> usize {
+        usize::try_from(self.capacity.limit + self.capacity.reserve).unwrap_or(usize::MAX)
+    }
+
     fn holdings(&self) -> MutexGuard<'_, Holdings> {
         self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reservation {
+    /// Grows to at least this many bytes, or returns a 429 response if the holder has no room for them.
+    pub(super) fn raise_to(&mut self, bytes: usize) -> Result<(), HttpError> {
+        let more = (bytes as u64).saturating_sub(self.bytes);
+        if more == 0 {
+            return Ok(());
+        }
+
+        let mut holdings = self.budget.holdings();
+        if !holdings.admits(&self.holder, more, self.budget.capacity) {
+            let what = format!("the node has no memory left for a request of this size from {}", self.holder);
+            return Err(HttpError::of(StatusCode::TOO_MANY_REQUESTS, what, "try again, or send less concurrently"));
+        }
+        holdings.add(&self.holder, more);
+        self.bytes += more;
+        Ok(())
     }
 }
 

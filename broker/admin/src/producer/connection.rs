@@ -1,0 +1,95 @@
+//! The long-lived client behind the shared producer. It connects when the first record arrives, and is only replaced
+//! when it has to be, because each new producer id takes another entry in the producer table of every partition.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ouzel_broker::admin::{HTTP_PRODUCER_NAME, Keys};
+use ouzel_client::{Client, ClientError, Producer, ProducerConfig};
+use ouzel_protocol::Dialect;
+use tokio::time::timeout;
+
+use super::plan::Plan;
+use crate::Admin;
+use crate::limits::HTTP_DELIVERY_MS_MAX;
+use crate::remote::{self, CLIENT_TIMEOUT};
+use crate::responses::HttpError;
+
+/// How many more partitions than the cluster has the client may remember. It never forgets a deleted topic.
+const DELETED_PARTITION_COUNT_MAX: usize = 10_000;
+
+/// A client, and its producers.
+#[derive(Debug)]
+pub(super) struct Connection {
+    client: Client,
+    /// The keys with which the client logs in, if it does.
+    keys: Option<Arc<Keys>>,
+    /// The producers by the size of their batches. Usually there is only one.
+    producers: BTreeMap<usize, Producer>,
+    /// The largest number of partitions that each topic has had, and the sum of these.
+    partition_counts: HashMap<String, usize>,
+    partition_count: usize,
+}
+
+/// Returns the producer for a request, and connects first if that is needed.
+pub(super) async fn producer_for(admin: &Admin, plan: &Plan) -> Result<Producer, HttpError> {
+    let connecting = async {
+        let mut slot = admin.producer.connection.lock().await;
+        // The old producers still deliver the records that they have.
+        slot.take_if(|connection| connection.is_outdated(admin, plan));
+        let connection = match &mut *slot {
+            Some(connection) => connection,
+            None => slot.insert(Connection::open(admin).await?),
+        };
+        connection.producer(plan, admin.producer.budget.bytes_max())
+    };
+    let why = match timeout(CLIENT_TIMEOUT, connecting).await {
+        Ok(Ok(producer)) => return Ok(producer),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "this node does not accept connections; try again, or use another node".to_owned(),
+    };
+    Err(HttpError::unavailable("no record was stored", why))
+}
+
+impl Connection {
+    async fn open(admin: &Admin) -> Result<Self, ClientError> {
+        let keys = remote::login_keys(admin);
+        let config = remote::client_config(HTTP_PRODUCER_NAME, keys.as_deref());
+        let client = Client::connect(remote::own_address(admin), config).await?;
+        Ok(Self { client, keys, producers: BTreeMap::new(), partition_counts: HashMap::new(), partition_count: 0 })
+    }
+
+    /// Returns whether the token has changed, security is now enforced, or too many of its topics have been deleted.
+    fn is_outdated(&self, admin: &Admin, plan: &Plan) -> bool {
+        let keys = remote::login_keys(admin);
+        keys.as_ref().map(|keys| &keys.keyring) != self.keys.as_ref().map(|keys| &keys.keyring)
+            || self.partition_count > plan.cluster_partition_count + DELETED_PARTITION_COUNT_MAX
+    }
+
+    /// Returns a producer whose batches fit the topic. Its buffer holds the whole budget, so no request waits for it.
+    fn producer(&mut self, plan: &Plan, buffer_bytes: usize) -> Result<Producer, ClientError> {
+        let topic = &plan.topic;
+        let known_count = self.partition_counts.get(&topic.name).copied().unwrap_or(0);
+        if topic.partitions.len() > known_count {
+            self.partition_count += topic.partitions.len() - known_count;
+            self.partition_counts.insert(topic.name.clone(), topic.partitions.len());
+        }
+
+        let batch_bytes = plan.batch_bytes;
+        if let Some(producer) = self.producers.get(&batch_bytes) {
+            return Ok(producer.clone());
+        }
+
+        // A batch keeps growing while the one before it is in flight, so there is no need to linger.
+        let config = ProducerConfig::default()
+            .linger(Duration::ZERO)
+            .dialect(Dialect::Kafka2)
+            .without_buffer_reuse()
+            .batch_bytes(batch_bytes)
+            .buffer_bytes(buffer_bytes.min(u32::MAX as usize))
+            .delivery_timeout(Duration::from_millis(HTTP_DELIVERY_MS_MAX));
+        let producer = self.client.producer(config)?;
+        Ok(self.producers.entry(batch_bytes).or_insert(producer).clone())
+    }
+}

@@ -1,0 +1,1 @@
+"""Tests producing records over HTTP."""
