@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// Time after a signal within which stdout must take the buffered records.
-const OUTPUT_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const OUTPUT_WAIT: Duration = Duration::from_secs(1);
 
 /// The main thread's side of the handler.
 pub(crate) struct Interrupt {
     signalled: watch::Receiver<bool>,
-    printed: oneshot::Sender<()>,
+    printed: watch::Sender<()>,
 }
 
 impl Interrupt {
@@ -24,12 +24,12 @@ impl Interrupt {
     pub(crate) fn watch() -> Result<Interrupt> {
         let mut signals = Signals::new()?;
         let (tell, signalled) = watch::channel(false);
-        let (printed, is_printed) = oneshot::channel();
+        let (printed, mut is_printed) = watch::channel(());
         tokio::spawn(async move {
             let first = signals.next().await;
             tell.send_replace(true);
             let last = tokio::select! {
-                Err(_) = timeout(OUTPUT_WAIT, is_printed) => first,
+                Err(_) = timeout(OUTPUT_WAIT, is_printed.changed()) => first,
                 _ = signals.interrupt.recv() => SignalKind::interrupt(),
             };
             std::process::exit(128 + last.as_raw_value());
@@ -47,8 +47,8 @@ impl Interrupt {
     }
 
     /// Notes that stdout cannot block the main thread any more.
-    pub(crate) fn note_printed(self) {
-        let _ = self.printed.send(());
+    pub(crate) fn note_printed(&self) {
+        self.printed.send_replace(());
     }
 }
 

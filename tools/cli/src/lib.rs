@@ -41,6 +41,7 @@ mod shell;
 mod target;
 mod units;
 mod urls;
+mod user_command;
 
 use std::process::ExitCode;
 

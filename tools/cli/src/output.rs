@@ -2,11 +2,14 @@
 //! stdout from other errors. Never logs. Runs on the CLI's main thread.
 
 use std::io::{BufWriter, IsTerminal, StdoutLock, Write};
+use std::os::fd::AsFd;
 
 use anyhow::{Context, Result};
 use comfy_table::{Cell, CellAlignment, ColumnConstraint, ContentArrangement, Table, presets};
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 use serde::Serialize;
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
 
 use crate::printable::{printable, printable_lines};
 
@@ -49,6 +52,17 @@ impl Output {
     pub(crate) fn is_dirty(&self) -> bool {
         !self.writer.buffer().is_empty()
     }
+}
+
+/// Waits until stdout is a pipe whose reader has gone. Never returns for a file.
+pub(crate) async fn until_stdout_is_closed() {
+    // This constructor leaves the descriptor in blocking mode, which our own writes and our children expect.
+    if let Ok(stdout) = std::io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked)
+        && stdout.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }
 
 /// Prints one or more lines, with everything else that could control a terminal escaped. A name that a stranger has

@@ -110,9 +110,7 @@ fn with_bytes(mut object: Value, name: &str, bytes: Option<&[u8]>) -> Value {
     match bytes.map(|bytes| std::str::from_utf8(bytes).map_err(|_| bytes)) {
         None => object[name] = Value::Null,
         Some(Ok(text)) => object[name] = text.into(),
-        Some(Err(bytes)) => {
-            object[format!("{name}_hex")] = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into();
-        }
+        Some(Err(bytes)) => object[format!("{name}_hex")] = to_hex(bytes).into(),
     }
     object
 }
@@ -151,6 +149,11 @@ fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Vec<
         }
         _ => bail!("`{name}` and `{name}_hex` cannot be used together"),
     }
+}
+
+pub(crate) fn to_hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {

@@ -1,48 +1,48 @@
-//! `ouzel consume`: prints records until the end that the command line asks for. The client fetches the records. Runs
-//! on the CLI's main thread.
+//! `ouzel consume`: prints records, or passes them to a command, until the end that the command line asks for. The
+//! client fetches the records. Runs on the CLI's main thread.
 
 pub(crate) mod args;
+mod batch;
 mod format;
 mod member;
 mod own_subjects;
+mod pipe;
 mod ranges;
+mod renderer;
 mod schemas;
+mod sink;
 mod waiting;
 mod worker;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use ouzel_client::ConsumedRecord;
 use ouzel_protocol::units::counted;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::args::ConsumeArgs;
 use self::format::Format;
 use self::member::Member;
+use self::pipe::Pipe;
 use self::ranges::Ranges;
-use self::schemas::{Decoded, Schemas};
-use self::waiting::{FetchStatus, Progress, Waiting};
+use self::renderer::Renderer;
+use self::schemas::Schemas;
+use self::sink::Sink;
+use self::waiting::{End, FetchStatus, LOOK_EVERY, Progress, Waiting};
 use self::worker::Worker;
 use crate::connect::{block_on, connect_from};
-use crate::interrupt::Interrupt;
-use crate::output::Output;
+use crate::interrupt::{Interrupt, OUTPUT_WAIT};
+use crate::output::{Output, warn};
 use crate::position::Position;
+use crate::refusal::is_broken_pipe;
 use crate::selection::Selection;
 
-/// Interval between two looks at the clock while no record arrives.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Number of records between two looks at the clock while records arrive without a pause.
 const LOOK_EVERY_RECORDS: u64 = 1024;
-
-/// Reason why reading ended.
-#[derive(Debug, PartialEq, Eq)]
-enum End {
-    Reached,
-    TimedOut,
-    Interrupted,
-}
+const PIPE_WARNING: &str = "records are committed once they have been read from the pipe, even if the reader then \
+                            fails; use --exec CMD to commit only after the command has succeeded";
 
 /// Prints records until `--count` or `--until` is reached, none comes within `--timeout-ms`, or Ctrl-C is pressed.
 pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
@@ -56,16 +56,15 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     check_group(args)?;
     check_queue(args)?;
     worker::warn_of_pipe(args, json);
-    let format = Format::new(args, json, std::io::stdout().is_terminal())?;
+    let format = Format::new(args, json, args.exec.is_none() && std::io::stdout().is_terminal())?;
+    let mut renderer = Renderer { format, schemas: None };
     let progress = Progress::default();
-    let mut printer =
-        Printer { args, format, schemas: None, output: Output::new(), progress: &progress, sampled_at: Instant::now() };
     let end = block_on(async {
         let client = connect_from(&args.broker, args.rack.clone()).await?;
-        printer.schemas = Schemas::open(args, json).await?;
+        renderer.schemas = Schemas::open(args, json).await?;
         // A member would wait for a missing topic, but its name is probably misspelt.
         let topics = selection.existing(&client.admin()).await?;
-        let mut source = match (&args.group, &args.queue) {
+        let source = match (&args.group, &args.queue) {
             (Some(group), _) => Source::Member(Box::new(Member::join(&client, group, args, &selection, topics).await?)),
             (_, Some(group)) => Source::Worker(Box::new(Worker::join(&client, group, topics, json).await?)),
             (None, None) => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
@@ -75,22 +74,20 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
             Source::Alone(_) | Source::Worker(_) => None,
         };
         let waiting = Waiting { args, selection: &selection, admin: client.admin(), member_id };
-        let interrupt = Interrupt::watch()?;
-        let end = tokio::select! {
-            end = printer.print_records(&mut source, &interrupt) => end,
-            () = waiting.explain(&progress, json), if !args.quiet => unreachable!("it looks for ever"),
+        let work = async {
+            let renderer = &mut renderer;
+            match (source, &args.exec) {
+                (Source::Member(member), Some(script)) => {
+                    let cluster = args.broker.target()?;
+                    Sink { args, script, cluster, member: *member, renderer, progress: &progress, json }.run().await
+                }
+                (source, _) => Printer::new(args, renderer, &progress, json).run(source).await,
+            }
         };
-        // `close` commits the offsets, so the records are printed first.
-        let flushed = printer.output.flush();
-        let end = end.and_then(|end| flushed.map(|()| end));
-        interrupt.note_printed();
-        match source {
-            Source::Member(member) if end.is_ok() => member.consumer.close().await?,
-            Source::Member(member) => member.consumer.leave().await,
-            Source::Worker(worker) => worker.close(end.is_ok()).await,
-            Source::Alone(_) => {}
+        tokio::select! {
+            end = work => end,
+            () = waiting.explain(&progress, json), if !args.quiet => unreachable!("it looks for ever"),
         }
-        end
     })?;
     // Records exist but could not be read, so a script must not take the timeout for the end of the topic.
     if needs_count
@@ -112,7 +109,7 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     if needs_count && end == End::TimedOut && args.stop() == Some(Position::END) && !is_caught_up {
         bail!("timed out before reaching the end of the topic; check `ouzel cluster status`, or raise --timeout-ms");
     }
-    printer.schemas.as_ref().map_or(Ok(()), Schemas::check)?;
+    renderer.schemas.as_ref().map_or(Ok(()), Schemas::check)?;
     Ok(progress.printed.get())
 }
 
@@ -174,15 +171,59 @@ impl Source<'_> {
 /// The output of one run.
 struct Printer<'a> {
     args: &'a ConsumeArgs,
-    format: Format,
-    schemas: Option<Schemas>,
+    renderer: &'a mut Renderer,
     output: Output,
+    /// Stdout, if it has to be drained before records are committed or jobs are accepted.
+    pipe: Option<Pipe>,
     progress: &'a Progress,
     /// When the fetch status in `progress` was last updated.
     sampled_at: Instant,
+    json: bool,
 }
 
-impl Printer<'_> {
+impl<'a> Printer<'a> {
+    fn new(args: &'a ConsumeArgs, renderer: &'a mut Renderer, progress: &'a Progress, json: bool) -> Printer<'a> {
+        let pipe = if args.group.is_some() || args.queue.is_some() { Pipe::of_stdout() } else { None };
+        Printer { args, renderer, output: Output::new(), pipe, progress, sampled_at: Instant::now(), json }
+    }
+
+    /// Prints records until the end, and then leaves the group, if there is one.
+    async fn run(mut self, mut source: Source<'_>) -> Result<End> {
+        let interrupt = Interrupt::watch()?;
+        let end = self.print_records(&mut source, &interrupt).await;
+        self.progress.waits_since.set(None);
+
+        // `close` commits the offsets, so the reader must have the records first.
+        let flushed = self.output.flush();
+        interrupt.note_printed();
+        let end = match end.and_then(|end| flushed.map(|()| end)) {
+            Ok(end) => self.drain_at_end(&interrupt).await.map(|()| end),
+            Err(error) if self.pipe.is_some() && is_broken_pipe(&error) => Err(anyhow!(pipe::CLOSED)),
+            Err(error) => Err(error),
+        };
+
+        match source {
+            Source::Member(member) if end.is_ok() => member.consumer.close().await?,
+            Source::Member(member) => member.consumer.leave().await,
+            Source::Worker(worker) => worker.close(end.is_ok()).await,
+            Source::Alone(_) => {}
+        }
+        end
+    }
+
+    /// Waits until the last records have been read, but only briefly after a signal.
+    async fn drain_at_end(&self, interrupt: &Interrupt) -> Result<()> {
+        let Some(pipe) = &self.pipe else { return Ok(()) };
+        let out_of_time = async {
+            interrupt.signalled().await;
+            sleep(OUTPUT_WAIT).await;
+        };
+        tokio::select! {
+            drained = pipe.drain() => drained,
+            () = out_of_time => bail!("stopped with unread records in the pipe, so the next run will get them again"),
+        }
+    }
+
     /// Prints records until the end. A signal ends only a wait, because a member commits all polled records.
     async fn print_records(&mut self, source: &mut Source<'_>, interrupt: &Interrupt) -> Result<End> {
         let Progress { printed, waits_since, .. } = self.progress;
@@ -211,12 +252,14 @@ impl Printer<'_> {
                 },
             };
             waits_since.set(None);
-            let decoded = match &mut self.schemas {
-                Some(schemas) => schemas.decode(&record).await,
-                None => Decoded::default(),
-            };
-            line.clear();
-            self.format.append(&record, &decoded, &mut line)?;
+            if let Source::Member(member) = source {
+                member.commit_starts().await;
+                if printed.get() == 0 && self.pipe.is_some() && !self.args.quiet {
+                    warn(PIPE_WARNING, self.json);
+                }
+            }
+
+            self.renderer.render(&record, &mut line).await?;
             self.output.write(&line)?;
             printed.set(printed.get() + 1);
         }
@@ -233,6 +276,10 @@ impl Printer<'_> {
         // The reader of stdout gets everything that has come so far.
         if self.output.is_dirty() {
             self.output.flush()?;
+        }
+        // Every commit starts in a poll, including the periodic ones and those of a rebalance.
+        if let Some(pipe) = &self.pipe {
+            pipe.drain().await?;
         }
         let since = Instant::now();
         self.progress.waits_since.set(Some(since));
@@ -256,8 +303,8 @@ impl Printer<'_> {
                     }
                 }
                 Source::Member(member) => {
-                    let polled = timeout(at_most(LOOK_EVERY), member.poll(self.left())).await;
-                    if let Some(record) = polled.unwrap_or(Ok(None))? {
+                    member.poll(self.left(), at_most(LOOK_EVERY)).await?;
+                    if let Some(record) = member.polled.pop_front() {
                         return Ok(Ok(record));
                     }
                     if timeout(at_most(Duration::MAX), member.is_done()).await.unwrap_or(Ok(false))? {

@@ -220,7 +220,7 @@ fn a_member_leaves_its_group_on_each_signal_and_when_its_reader_has_gone() {
                 stdout_of(&broker.produce(&["orders"], "unread\n"));
             }
         }
-        assert!(member.wait().expect("ended").success(), "{signal:?}");
+        assert_eq!(member.wait().expect("ended").code(), Some(if signal.is_some() { 0 } else { 1 }), "{signal:?}");
         assert_eq!(broker.json(&["group", "describe", "billing"])["members"], json!([]), "{signal:?}");
         if signal.is_some() {
             broker.stdout(&["group", "delete", "billing"]);

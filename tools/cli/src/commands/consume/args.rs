@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, ValueEnum};
+use clap::builder::{ArgPredicate, PossibleValuesParser, TypedValueParser};
+use clap::{Args, ValueEnum, value_parser};
 use ouzel_client::IsolationLevel;
-use ouzel_protocol::units::parse_ms;
+use ouzel_protocol::units::{parse_bytes, parse_ms};
 
 use crate::connect::BrokerArgs;
 use crate::escapes::parse_separator;
@@ -38,6 +38,8 @@ Examples:
   ouzel consume orders --schema-registry http://localhost:8081 -e
   ouzel consume orders --group billing -e
   ouzel consume orders --group billing --from earliest
+  ouzel consume orders --group warehouse --exec ./load.sh
+  ouzel consume orders --group archive --batch-ms 5m --exec 'gzip >> orders.jsonl.gz'
   ouzel consume orders --queue packers --count 10")]
 pub(crate) struct ConsumeArgs {
     /// Topic names, or regular expressions that match the whole name, such as 'orders.*'
@@ -46,7 +48,7 @@ pub(crate) struct ConsumeArgs {
     /// Alternative to the TOPIC argument (can be repeated)
     #[arg(short, long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
-    /// Position to start from [default: end, or earliest with --until or -e]
+    /// Position to start from [default: end, or earliest with --until, -e or --exec]
     #[arg(short = 'o', long, alias = "offset", value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) from: Option<Position>,
     /// Position to stop at (exclusive)
@@ -70,11 +72,29 @@ pub(crate) struct ConsumeArgs {
     /// latest.
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
+    /// Run this shell command for each batch of records, and commit only after it has exited with 0
+    ///
+    /// The command's stdin is a file with the whole batch, as JSON lines unless you set --format. If the command fails,
+    /// the same batch is retried with backoff: forever, or five times in all with -e. After a crash, the command may
+    /// get some records again, so use their partition and offset to skip them.
+    #[arg(long, value_name = "CMD", requires = "group", conflicts_with_all = ["queue", "partitions"])]
+    #[arg(value_parser = parse_script)]
+    pub(crate) exec: Option<String>,
+    /// End a batch of --exec at this many records
+    #[arg(long, value_name = "N", requires = "exec", default_value_t = 100_000)]
+    #[arg(value_parser = value_parser!(u64).range(1..))]
+    pub(crate) batch_count: u64,
+    /// End a batch of --exec once it has reached this size
+    #[arg(long, value_name = "SIZE", requires = "exec", default_value = "16MiB", value_parser = parse_batch_bytes)]
+    pub(crate) batch_bytes: u64,
+    /// End a batch of --exec this long after its first record, such as 500 or 5m
+    #[arg(long, value_name = "MS", requires = "exec", default_value = "1s", value_parser = parse_ms)]
+    pub(crate) batch_ms: u64,
     /// Join this share group as a queue worker, and accept each record that is printed
     ///
     /// The start position and isolation level come from the group's settings. On a cluster, exiting may use up a
     /// delivery attempt for jobs that were fetched but not printed. Use --count rather than piping to `head`, because
-    /// jobs are accepted as soon as they enter the pipe.
+    /// jobs are accepted as soon as they are read from the pipe.
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partitions", "isolation", "rack"])]
     pub(crate) queue: Option<String>,
     /// Isolation level; read_committed skips aborted records and does not read past an open transaction
@@ -86,8 +106,13 @@ pub(crate) struct ConsumeArgs {
     /// Exit if no record arrives for this long, such as 500 or 5s; fails if --count was not reached
     #[arg(long, value_name = "MS", value_parser = parse_ms)]
     pub(crate) timeout_ms: Option<u64>,
-    /// Output format: value, key-value, json, or a format string (see below)
+    /// Output format: value, key-value, json, tsv, or a format string (see below); --exec defaults to json
     #[arg(short, long, default_value = "value", allow_hyphen_values = true)]
+    #[arg(default_value_ifs = [
+        ("print", ArgPredicate::IsPresent, "value"),
+        ("key_separator", ArgPredicate::IsPresent, "value"),
+        ("exec", ArgPredicate::IsPresent, "json"),
+    ])]
     pub(crate) format: String,
     /// Fields to print before the value (comma-separated)
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
@@ -122,7 +147,7 @@ pub(crate) struct ConsumeArgs {
     /// Fetch from in-sync replicas in this rack when possible
     #[arg(long, value_name = "RACK")]
     pub(crate) rack: Option<String>,
-    /// Do not explain on stderr why no records are arriving
+    /// Do not explain on stderr why no records are arriving, or warn about pipes
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Whether headers are printed in the form of `kafka-console-consumer`.
@@ -135,12 +160,25 @@ pub(crate) struct ConsumeArgs {
 impl ConsumeArgs {
     /// Returns the position at which reading starts. `--last` counts from the position at which it stops instead.
     pub(crate) fn start(&self) -> Position {
-        self.from.unwrap_or(if self.stop().is_some() { Position::EARLIEST } else { Position::END })
+        let wants_all = self.stop().is_some() || self.exec.is_some();
+        self.from.unwrap_or(if wants_all { Position::EARLIEST } else { Position::END })
     }
 
     /// Returns the position at which reading stops, if there is one.
     pub(crate) fn stop(&self) -> Option<Position> {
         self.until.or((self.until_end || self.last.is_some()).then_some(Position::END))
+    }
+}
+
+/// Rejects an empty command, such as an unset variable, because it would succeed and so discard every record.
+fn parse_script(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() { Err("expected a shell command") } else { Ok(text.to_owned()) }
+}
+
+fn parse_batch_bytes(text: &str) -> Result<u64, String> {
+    match parse_bytes(text)? {
+        0 => Err("expected at least 1 byte".to_owned()),
+        bytes => Ok(bytes),
     }
 }
 

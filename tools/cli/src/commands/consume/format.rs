@@ -1,4 +1,4 @@
-//! Formats a record as JSON or as text. Format strings and the flags for plain output become the same pieces. Pure.
+//! Formats a record as JSON, TSV or text. Format strings and the flags for plain output become the same pieces. Pure.
 
 use std::io::Write;
 
@@ -9,7 +9,7 @@ use ouzel_client::ConsumedRecord;
 use super::args::{ConsumeArgs, Field};
 use super::schemas::{Decoded, text_of};
 use crate::escapes::unescape;
-use crate::record_json::as_json;
+use crate::record_json::{as_json, to_hex};
 use crate::units::rfc_3339;
 
 /// The form in which records are printed.
@@ -24,6 +24,7 @@ enum Piece {
     Text(Bytes),
     Field(Field),
     Json,
+    Tsv,
 }
 
 impl Format {
@@ -31,9 +32,10 @@ impl Format {
         let end = Piece::Text(args.record_separator.clone().unwrap_or("\n".into()));
         let pieces = match if json { "json" } else { &args.format } {
             "json" => vec![Piece::Json, end],
+            "tsv" => vec![Piece::Tsv, end],
             "value" | "key-value" => plain(args, end),
             text if !text.contains('%') => {
-                bail!(r"--format `{text}` has no field; use value, key-value, json or a format string like '%k %v\n'")
+                bail!(r"--format `{text}` has no field; use value, key-value, json, tsv or a format like '%k %v\n'")
             }
             _ if !args.print.is_empty() || args.key_separator.is_some() || args.record_separator.is_some() => {
                 bail!("a format string has its own fields and separators; leave out --print, -K and -D")
@@ -60,6 +62,12 @@ impl Format {
                     let mut object = as_json(record);
                     decoded.add_to(&mut object.fields);
                     serde_json::to_writer(&mut *line, &object)?;
+                }
+                Piece::Tsv => {
+                    let ConsumedRecord { topic, partition, offset, timestamp, .. } = record;
+                    write!(line, "{topic}\t{partition}\t{offset}\t{timestamp}")?;
+                    append_column(text_of(decoded.key.as_ref()).or(record.key.as_deref()), line);
+                    append_column(text_of(decoded.value.as_ref()).or(record.value.as_deref()), line);
                 }
             }
         }
@@ -103,6 +111,29 @@ impl Format {
             }
         }
     }
+}
+
+/// Appends a column in the text format of PostgreSQL's `COPY`. Bytes that a text column would reject become `\x` and
+/// hexadecimal digits, and so does text that starts with `\x`, which could otherwise be mistaken for them.
+fn append_column(bytes: Option<&[u8]>, line: &mut Vec<u8>) {
+    line.push(b'\t');
+    let Some(mut rest) = bytes else { return line.extend_from_slice(br"\N") };
+    if str::from_utf8(rest).is_err() || rest.contains(&0) || rest.starts_with(br"\x") {
+        line.extend_from_slice(br"\\x");
+        return line.extend_from_slice(to_hex(rest).as_bytes());
+    }
+
+    while let Some(at) = rest.iter().position(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b'\\')) {
+        line.extend_from_slice(&rest[..at]);
+        line.extend_from_slice(match rest[at] {
+            b'\t' => br"\t",
+            b'\n' => br"\n",
+            b'\r' => br"\r",
+            _ => br"\\",
+        });
+        rest = &rest[at + 1..];
+    }
+    line.extend_from_slice(rest);
 }
 
 /// Returns the fields of `--print` and the value, with their separators.

@@ -70,7 +70,7 @@ impl Schemas {
         let scope = if args.decode || args.schema_registry.is_some() {
             let url = args.schema_registry.as_deref();
             Scope::All(Registry::for_records(url, args.registry_ca_file.as_deref(), &args.broker).await?)
-        } else if !args.raw && std::io::stdout().is_terminal() {
+        } else if !args.raw && args.exec.is_none() && std::io::stdout().is_terminal() {
             Scope::Own(Box::new(OwnSubjects::new(args.broker.clone(), json)))
         } else {
             return Ok(None);

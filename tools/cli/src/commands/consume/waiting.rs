@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_millis(700);
 /// The same for a file or a pipe. A broker that restarts is back sooner.
 const SILENCE_OF_SCRIPT: Duration = Duration::from_secs(3);
 /// Interval between two looks at the clock.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Pause between two searches for the reason.
 const SEARCH_EVERY: Duration = Duration::from_secs(5);
 /// Time after which a node counts as silent.
@@ -29,6 +29,14 @@ const RESPONSE_MAX: Duration = Duration::from_secs(2);
 /// Time after which a read error is printed again if it persists.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 const STATUS: &str = "run `ouzel cluster status` to see which nodes are down";
+
+/// Reason why reading ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Reached,
+    TimedOut,
+    Interrupted,
+}
 
 /// The state of the printer.
 #[derive(Default)]

@@ -1,11 +1,11 @@
-//! Reads as a worker of a queue. A job is accepted only after stdout has taken it.
+//! Reads as a worker of a queue. A job is accepted only after it has been read from stdout.
 
 use std::collections::VecDeque;
 
 use ouzel_client::{Client, ClientError, Confirmation, ConsumedRecord, Job, Queue};
-use rustix::fs::{FileType, fstat};
 
 use super::args::ConsumeArgs;
+use super::pipe::Pipe;
 use super::waiting::print_warning;
 use crate::selection::Topics;
 
@@ -29,8 +29,8 @@ impl Worker {
         Ok(Worker { polled: VecDeque::new(), queue, jobs: Vec::new(), confirmations: Vec::new(), json })
     }
 
-    /// Accepts the earlier jobs, so stdout must have them. Then locks at most `left` jobs, and returns the first.
-    /// Cancel-safe.
+    /// Accepts the earlier jobs, so the reader of stdout must have them. Then locks at most `left` jobs, and returns
+    /// the first. Cancel-safe.
     pub(super) async fn poll(&mut self, left: u64) -> Result<ConsumedRecord, ClientError> {
         self.accept().await;
         self.jobs = self.queue.poll(left.min(POLL_JOBS_MAX) as usize).await?;
@@ -38,7 +38,7 @@ impl Worker {
         Ok(self.polled.pop_front().expect("a poll returns a job"))
     }
 
-    /// Leaves the group. Accepts the last jobs if stdout has them, and otherwise releases them.
+    /// Leaves the group. Accepts the last jobs if they were read, and otherwise releases them.
     pub(super) async fn close(mut self, is_printed: bool) {
         if is_printed {
             self.accept().await;
@@ -61,10 +61,10 @@ impl Worker {
 
 /// Warns if a worker would fill a pipe with jobs. No writer can know how many of them the reader handles.
 pub(super) fn warn_of_pipe(args: &ConsumeArgs, json: bool) {
-    let is_pipe = || fstat(std::io::stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
-    if args.queue.is_some() && args.count.is_none() && !args.quiet && is_pipe() {
+    if args.queue.is_some() && args.count.is_none() && !args.quiet && Pipe::of_stdout().is_some() {
         print_warning(
-            "jobs are accepted once they enter the pipe, even if nothing reads them; use --count to set a limit",
+            "jobs are accepted once they have been read from the pipe, even if the reader then fails; use --count to \
+             set a limit, or `ouzel queue work` to run a command for each job",
             json,
         );
     }
