@@ -4,9 +4,13 @@
 pub(crate) mod args;
 mod create;
 mod delete;
+mod delivery;
 mod describe;
+mod endpoint;
 mod job_command;
+mod outage;
 mod redrive;
+mod request_headers;
 mod work;
 
 use anyhow::{Context, Result, anyhow, ensure};

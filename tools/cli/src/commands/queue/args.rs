@@ -1,6 +1,7 @@
 //! The command line of `ouzel queue`. This module only parses.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand, value_parser};
 use ouzel_protocol::units::parse_ms;
@@ -22,12 +23,27 @@ Environment of the command:
   JOB_HEADERS      a JSON array of names and values; unset if it is over 32 KiB
 It inherits the other variables, but not the worker's login, such as OUZEL_PASSWORD or OUZEL_TOKEN_FILE.
 
+With --url, the job's value is the body of a POST, and the response decides:
+  2xx              the job is finished
+  422              the job is rejected, and becomes a dead letter without further attempts
+  no connection, 3xx, 401, 403 to 405, 408, 415, 429, 502 to 504
+                   the job is sent again, which only uses up an attempt if other jobs succeed meanwhile
+  anything else    the job is retried after the queue's backoff
+
+Headers of the request:
+  Ouzel-Queue, Ouzel-Topic, Ouzel-Partition, Ouzel-Offset, Ouzel-Attempt, Ouzel-Timestamp
+  Ouzel-Key, Ouzel-Headers    percent-encoded; left out if they are over 2 KiB
+  Idempotency-Key             the same in every request for a job
+  Content-Type                the record's content-type header, unless --header-file sets it
+
 On SIGTERM or Ctrl-C, the worker waits for its running jobs and then exits. Another Ctrl-C kills them.
 
 Examples:
   ouzel queue work mail -- ./send-mail.sh
   ouzel queue work thumbnails --concurrency 8 --job-timeout 10m -- python3 resize.py
   ouzel queue work invoices --topic orders -- ./send-invoice.sh
+  ouzel queue work mail --url http://localhost:3000/jobs --concurrency 16
+  ouzel queue work mail --url https://app.example.com/jobs --header-file headers.txt
   ouzel queue work mail --count 1";
 
 /// `ouzel queue ...`.
@@ -60,9 +76,10 @@ pub(crate) enum QueueCommand {
         #[arg(value_name = "QUEUE")]
         queue: String,
     },
-    /// Run a command for each job
+    /// Run a command for each job, or post each job to a URL
     ///
-    /// A job stays locked for as long as its command runs. Without a command, this prints each job and accepts it.
+    /// A job stays locked for as long as its command or request runs. Without a command or a URL, this prints each job
+    /// and accepts it.
     #[command(after_help = WORK_HELP)]
     Work(QueueWorkArgs),
     /// Move dead letters back to the queue
@@ -123,11 +140,20 @@ pub(crate) struct QueueWorkArgs {
     /// Take jobs from this topic (can be repeated) [default: the topic with the queue's name]
     #[arg(short, long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
+    /// Post each job to this URL instead of running a command
+    #[arg(long, value_name = "URL", group = "handler")]
+    pub(crate) url: Option<String>,
+    /// Add the headers in this file to each request, such as Authorization, with one `Name: value` per line
+    #[arg(long, value_name = "FILE", requires = "url", conflicts_with = "command")]
+    pub(crate) header_file: Option<PathBuf>,
+    /// Trust the CAs in this file for an https URL, in addition to the system's
+    #[arg(long, value_name = "FILE", requires = "url", conflicts_with = "command")]
+    pub(crate) url_ca_file: Option<PathBuf>,
     /// Number of jobs to run concurrently [default: 1]
-    #[arg(short = 'j', long, value_name = "N", requires = "command", value_parser = value_parser!(u16).range(1..))]
+    #[arg(short = 'j', long, value_name = "N", requires = "handler", value_parser = value_parser!(u16).range(1..))]
     pub(crate) concurrency: Option<u16>,
-    /// Kill a command that runs for longer than this, and retry its job
-    #[arg(long, value_name = "DURATION", requires = "command", value_parser = parse_ms)]
+    /// Kill a command or cancel a request that runs for longer than this, and retry its job
+    #[arg(long, value_name = "DURATION", requires = "handler", value_parser = parse_ms)]
     pub(crate) job_timeout: Option<u64>,
     /// Exit after this many jobs, whether or not they succeed
     #[arg(short = 'n', long, value_name = "N")]
@@ -136,7 +162,7 @@ pub(crate) struct QueueWorkArgs {
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     pub(crate) idle_timeout: Option<u64>,
     /// Program to run for each job, with its arguments
-    #[arg(last = true, value_name = "COMMAND")]
+    #[arg(last = true, value_name = "COMMAND", group = "handler")]
     pub(crate) command: Vec<OsString>,
 }
 

@@ -13,21 +13,18 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_client::Job;
 use rustix::fs::{Access, access};
-use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::time::sleep;
 
 use super::args::QueueWorkArgs;
 use crate::record_json::headers_as_json;
 use crate::target::Target;
+use crate::user_command;
 
 /// The largest key or list of headers that goes into the environment. Linux refuses to start a program with a much
 /// larger variable, which would let a single job stop every worker.
 const VARIABLE_BYTES_MAX: usize = 32 * 1024;
-
-/// The variables of ours that a command inherits. Any other one may hold a secret or lead to one.
-const INHERITED: [&str; 4] = ["OUZEL_CA_FILE", "OUZEL_LOG", "OUZEL_LOG_FORMAT", "OUZEL_TLS"];
 
 /// A running command. Dropping it kills the command and its children.
 pub(super) struct JobCommand {
@@ -60,24 +57,11 @@ impl JobCommand {
 
     pub(super) fn start(args: &QueueWorkArgs, cluster: &Target, job: &Job, json: bool) -> Result<JobCommand> {
         let (program, arguments) = args.command.split_first().expect("without a command, jobs are only printed");
-        let mut command = Command::new(program);
-        // In a process group of its own, the command does not receive the terminal's Ctrl-C, so it can finish its job.
-        command.args(arguments).stdin(Stdio::piped()).process_group(0);
+        let mut command = user_command::prepare(program, cluster);
+        command.args(arguments).stdin(Stdio::piped());
         if json {
             command.stdout(std::io::stderr());
         }
-
-        // A command works on what producers send, so a bug in it must not hand them the worker's login.
-        for (name, _) in std::env::vars_os() {
-            if name.as_bytes().starts_with(b"OUZEL_") && !INHERITED.iter().any(|inherited| name == *inherited) {
-                command.env_remove(name);
-            }
-        }
-
-        // Without an address, a nested `ouzel` would use the active profile or the local node's token, which may have
-        // more rights than the worker.
-        command.env("OUZEL_BOOTSTRAP", &cluster.address);
-        command.envs(cluster.admin.iter().map(|admin| ("OUZEL_ADMIN", admin)));
 
         // The names cannot start with `OUZEL_`, because `ouzel` would take them for misspelt settings.
         command
@@ -124,10 +108,7 @@ impl JobCommand {
 
 impl Drop for JobCommand {
     fn drop(&mut self) {
-        // A child that has been waited for has no id, so this cannot hit a process that has reused the number.
-        if let Some(group) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-            let _ = kill_process_group(group, Signal::KILL);
-        }
+        user_command::kill(&self.child);
     }
 }
 

@@ -1,7 +1,7 @@
 //! `ouzel queue work`: takes a job whenever there is room to run one, and acknowledges it according to how its command
-//! ends. The client library renews the locks in the background.
+//! or its HTTP request ends. The client library renews the locks in the background.
 
-use std::os::fd::AsFd;
+use std::collections::VecDeque;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,21 +11,22 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ouzel_client::{ClientError, Job, Queue};
 use ouzel_protocol::units::counted;
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use serde_json::json;
-use tokio::io::Interest;
-use tokio::net::unix::pipe::Sender;
 use tokio::signal::unix::SignalKind;
 use tokio::time::{Instant, interval, sleep_until};
 
 use super::args::QueueWorkArgs;
+use super::delivery::Deliveries;
+use super::endpoint::Endpoint;
 use super::job_command::{Ending, JobCommand};
+use super::outage::Outcome;
 use super::topics_of;
 use crate::commands::consume::{self, args::ConsumeArgs};
 use crate::connect::{BrokerArgs, block_on, connect, connect_to};
 use crate::interrupt::Signals;
-use crate::output::{print_json, print_note, warn};
+use crate::output::{print_json, print_note, until_stdout_is_closed, warn};
 use crate::target::Target;
+use crate::user_command;
 
 /// The exit code with which a command rejects its job. It is `EX_DATAERR` in sysexits.h.
 const EXIT_REJECT: i32 = 65;
@@ -33,22 +34,37 @@ const EXIT_REJECT: i32 = 65;
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
-    if args.command.is_empty() {
-        return print_jobs(args, broker, json);
-    }
-
-    // A supervisor restarts a worker that fails, and each start would otherwise take a job and hand it back.
-    JobCommand::check_program(args)?;
-    // The commands run as our user, so they could otherwise read our environment and memory in /proc.
-    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+    let concurrency = usize::from(args.concurrency.unwrap_or(1));
+    let deliveries = match &args.url {
+        Some(url) => Some(Deliveries::new(Endpoint::new(url, args)?, concurrency, json)),
+        None if args.command.is_empty() => return print_jobs(args, broker, json),
+        None => {
+            // A supervisor restarts a worker that fails, and each start would otherwise take a job and hand it back.
+            JobCommand::check_program(args)?;
+            user_command::hide_this_process()?;
+            None
+        }
+    };
+    let deliveries = deliveries.as_ref();
 
     block_on(async {
         let cluster = broker.target()?;
         let client = connect_to(&cluster, None).await?;
         let topics = topics_of(&client, &args.queue, &args.topics).await?;
-        let queue = client.queue(&args.queue, topics).await?;
-        let mut worker = Worker { args, cluster, json, queue, unstarted: Vec::new() };
-        let result = worker.run(Signals::new()?).await;
+        let join = async {
+            if let Some(deliveries) = deliveries {
+                deliveries.wait_for_server(args.idle_timeout.map(Duration::from_millis)).await?;
+            }
+            anyhow::Ok(client.queue(&args.queue, topics).await?)
+        };
+        let mut signals = Signals::new()?;
+        let queue = tokio::select! {
+            queue = join => queue?,
+            _ = signals.next() => return Ok(()),
+        };
+
+        let mut worker = Worker { args, cluster, json, concurrency, deliveries, queue, unstarted: VecDeque::new() };
+        let result = worker.run(signals).await;
         worker.queue.close().await;
         result
     })
@@ -73,17 +89,34 @@ struct Worker<'a> {
     args: &'a QueueWorkArgs,
     cluster: Target,
     json: bool,
+    concurrency: usize,
+    /// `None` if the worker runs commands.
+    deliveries: Option<&'a Deliveries>,
     queue: Queue,
-    /// Jobs whose command could not be started. They must outlive the queue, because dropping a job uses up one of its
-    /// attempts, whereas closing the queue does not.
-    unstarted: Vec<Job>,
+    /// Jobs that are about to start, or that have no outcome when the worker stops. They must outlive the queue,
+    /// because dropping a job uses up one of its attempts, whereas closing the queue does not.
+    unstarted: VecDeque<Job>,
 }
 
-impl Worker<'_> {
+/// The work on one job.
+enum Task<'a> {
+    Command(Box<JobCommand>),
+    Request(&'a Deliveries),
+}
+
+/// The result of a task.
+struct Report {
+    outcome: Outcome,
+    reason: String,
+    /// The name of `code` in JSON.
+    code_name: &'static str,
+    code: Option<i32>,
+}
+
+impl<'a> Worker<'a> {
     /// Runs jobs until there is a reason to stop, and then waits for the running ones, even after an error.
     async fn run(&mut self, mut signals: Signals) -> Result<()> {
-        let Self { args, json, .. } = *self;
-        let concurrency = usize::from(args.concurrency.unwrap_or(1));
+        let Self { args, json, deliveries, .. } = *self;
         let idle_timeout = Duration::from_millis(args.idle_timeout.unwrap_or(0));
         let mut running = FuturesUnordered::new();
         let mut left = args.count.unwrap_or(u64::MAX);
@@ -95,8 +128,13 @@ impl Worker<'_> {
         let mut result = Ok(());
 
         loop {
-            let takes_jobs = left > 0 && !is_signalled && result.is_ok();
-            if !takes_jobs && running.is_empty() {
+            let is_stopping = is_signalled || result.is_err();
+            if is_stopping && let Some(deliveries) = deliveries {
+                deliveries.stop();
+            }
+            let takes_jobs = left > 0 && !is_stopping;
+            let job_count = running.len();
+            if !takes_jobs && job_count == 0 {
                 return result;
             }
 
@@ -112,21 +150,24 @@ impl Worker<'_> {
                     }
                     is_signalled = true;
                 }
-                () = &mut stdout_closed, if result.is_ok() => {
+                () = &mut stdout_closed, if result.is_ok() && deliveries.is_none() => {
                     result = Err(anyhow!("stdout was closed, so every command that prints would fail its job"));
                 }
                 Some(finished) = running.next() => {
-                    result = result.and(finished);
+                    match finished {
+                        Ok(unstarted) => self.unstarted.extend(unstarted),
+                        Err(error) => result = result.and(Err(error)),
+                    }
                     idle_since = Instant::now();
                 }
-                received = self.queue.recv(), if takes_jobs && running.len() < concurrency => {
+                received = self.next_job(job_count, left), if takes_jobs => {
                     // The client has released that job, and one producer must not be able to stop every worker.
                     if let Err(error @ ClientError::DecodeLimit { .. }) = &received {
                         warn(&format!("failed a job: {error}"), json);
                         continue;
                     }
                     match received.map_err(Into::into).and_then(|job| self.start(job)) {
-                        Ok((job, command)) => running.push(finish(job, command, args, json)),
+                        Ok((job, task)) => running.push(finish(job, task, args, json)),
                         Err(error) => result = Err(error),
                     }
                     left -= 1;
@@ -146,39 +187,67 @@ impl Worker<'_> {
         }
     }
 
-    fn start(&mut self, job: Job) -> Result<(Job, JobCommand)> {
+    /// Waits until there is room for another job, and then for that job. Cancel-safe.
+    async fn next_job(&mut self, job_count: usize, left: u64) -> Result<Job, ClientError> {
+        let free_slots = self.concurrency.saturating_sub(job_count);
+        let Some(deliveries) = self.deliveries else {
+            return if free_slots > 0 { self.queue.recv().await } else { std::future::pending().await };
+        };
+
+        deliveries.wait_for_room(job_count).await;
+        if self.unstarted.is_empty() {
+            // Fetches take turns with acknowledgements, which wait for a sync, so one job per fetch would be too slow.
+            self.unstarted = self.queue.poll(left.min(free_slots as u64) as usize).await?.into();
+        }
+        Ok(self.unstarted.pop_front().expect("a poll returns at least one job"))
+    }
+
+    fn start(&mut self, job: Job) -> Result<(Job, Task<'a>)> {
+        if let Some(deliveries) = self.deliveries {
+            return Ok((job, Task::Request(deliveries)));
+        }
         match JobCommand::start(self.args, &self.cluster, &job, self.json) {
-            Ok(command) => Ok((job, command)),
+            Ok(command) => Ok((job, Task::Command(Box::new(command)))),
             Err(error) => {
-                self.unstarted.push(job);
+                self.unstarted.push_back(job);
                 Err(error)
             }
         }
     }
 }
 
-/// Waits until stdout is a pipe whose reader has gone. Never returns for a file.
-async fn until_stdout_is_closed() {
-    // This constructor leaves the descriptor in blocking mode, which the commands that inherit it expect.
-    if let Ok(stdout) = std::io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked)
-        && stdout.ready(Interest::ERROR).await.is_ok()
-    {
-        return;
-    }
-    std::future::pending().await
+/// Waits for the task of a job, and acknowledges the job. Returns the job instead if it has no outcome.
+async fn finish(job: Job, task: Task<'_>, args: &QueueWorkArgs, json: bool) -> Result<Option<Job>> {
+    let report = match task {
+        Task::Command(command) => {
+            let ending = command.wait(args.job_timeout.map(Duration::from_millis)).await?;
+            let outcome = match ending {
+                Ending::Exited(0) => Outcome::Accepted,
+                Ending::Exited(EXIT_REJECT) => Outcome::Rejected,
+                _ => Outcome::Failed,
+            };
+            Report { outcome, reason: ending.to_string(), code_name: "exit_code", code: ending.exit_code() }
+        }
+        Task::Request(deliveries) => {
+            let Some((outcome, reply)) = deliveries.deliver(&job).await else { return Ok(Some(job)) };
+            let code = reply.status().map(|status| status.as_u16().into());
+            Report { outcome, reason: reply.to_string(), code_name: "status", code }
+        }
+    };
+    acknowledge(job, report, json).await?;
+    Ok(None)
 }
 
-/// Waits for the command of a job, acknowledges the job, and reports the outcome.
-async fn finish(job: Job, command: JobCommand, args: &QueueWorkArgs, json: bool) -> Result<()> {
-    let ending = command.wait(args.job_timeout.map(Duration::from_millis)).await?;
+/// Acknowledges a job, and prints its outcome.
+async fn acknowledge(job: Job, report: Report, json: bool) -> Result<()> {
     let at = job.topic_partition();
     let offset = job.offset;
     let attempt = job.delivery_count();
 
-    let (outcome, confirmation) = match ending {
-        Ending::Exited(0) => ("accepted", job.accept()),
-        Ending::Exited(EXIT_REJECT) => ("rejected", job.reject()),
-        _ => ("failed", job.release()),
+    let (outcome, confirmation) = match report.outcome {
+        Outcome::Accepted => ("accepted", job.accept()),
+        Outcome::Rejected => ("rejected", job.reject()),
+        Outcome::Failed => ("failed", job.release()),
     };
     let confirmed = confirmation.await;
     if let Err(error) = &confirmed {
@@ -192,13 +261,13 @@ async fn finish(job: Job, command: JobCommand, args: &QueueWorkArgs, json: bool)
             "offset": offset.0,
             "attempt": attempt,
             "outcome": outcome,
-            "exit_code": ending.exit_code(),
+            (report.code_name): report.code,
             "confirmed": confirmed.is_ok(),
         }));
     }
-    if ending != Ending::Exited(0) {
+    if report.outcome != Outcome::Accepted {
         let name = format!("{}/{} offset {offset}", at.topic, at.partition);
-        print_note(&format!("job {name}, attempt {attempt}: {outcome} ({ending})"));
+        print_note(&format!("job {name}, attempt {attempt}: {outcome} ({})", report.reason));
     }
     Ok(())
 }
