@@ -46,6 +46,12 @@ SERIALIZERS = (
 )
 # Kafka's clients, tools and broker.
 MAVEN = (f"org.apache.kafka:kafka_2.13:{KAFKA}", f"org.apache.kafka:kafka-tools:{KAFKA}")
+# Writes the logs of Java programs to stderr.
+JAVA_LOGGER = "org.slf4j:slf4j-simple:1.7.36"
+STREAMS_AND_CONNECT = (
+    "ecosystem/kafka",
+    (f"org.apache.kafka:kafka-streams:{KAFKA}", f"org.apache.kafka:connect-runtime:{KAFKA}", JAVA_LOGGER),
+)
 # kafkajs has gzip only. The other codecs are public packages. These are pure JavaScript or WebAssembly, or bring their
 # binary in the package.
 NPM = ("kafkajs@2.2.4", "kafkajs-snappy@1.1.0", "lz4-napi@2.10.0", "zstd-codec@0.1.5")

@@ -5,13 +5,8 @@ import os
 from harness import install
 
 FLINK_VERSION = "2.2.0"
-# Writes the tools' logs to stderr.
-LOGGER = "org.slf4j:slf4j-simple:1.7.36"
 
-KAFKA = (
-    "ecosystem/kafka",
-    (f"org.apache.kafka:kafka-streams:{install.KAFKA}", f"org.apache.kafka:connect-runtime:{install.KAFKA}", LOGGER),
-)
+KAFKA = install.STREAMS_AND_CONNECT
 POSTGRES_CONNECTOR = ("ecosystem/debezium", ("io.debezium:debezium-connector-postgres:3.7.1.Final",))
 FLINK = (
     "ecosystem/flink",
@@ -21,7 +16,7 @@ FLINK = (
             for name in ("flink-clients", "flink-streaming-java", "flink-connector-base")
         ),
         "org.apache.flink:flink-connector-kafka:5.0.0-2.2",
-        LOGGER,
+        install.JAVA_LOGGER,
     ),
 )
 # Flink's own start script opens these packages.

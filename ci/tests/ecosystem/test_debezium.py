@@ -5,11 +5,11 @@ import os
 
 import pytest
 
+from harness.postgres import Postgres
 from harness.results import until
 
 from . import packages
 from .connect import Worker
-from .postgres import Postgres
 
 pytestmark = pytest.mark.full
 
@@ -38,11 +38,9 @@ def order(number, item, **columns):
 
 def test_debezium_sends_each_change_of_a_table_also_after_a_kill(testbed, kafka):
     connector = os.path.dirname(testbed.installed.jars(*packages.POSTGRES_CONNECTOR))
-    database = Postgres(os.path.join(testbed.directory, "postgres.log"))
-    testbed.callback(database.stop)
+    database = testbed.enter_context(Postgres(testbed.path("postgres.log")))
     worker = Worker(kafka, testbed, [connector])
 
-    database.start()
     database.run(
         "CREATE TABLE orders (id int PRIMARY KEY, item text)",
         "ALTER TABLE orders REPLICA IDENTITY FULL",
