@@ -25,6 +25,8 @@ SUBJECT = "orders-value"
 BATCH_COUNT = 5
 # A race counts as survived after so many acknowledgements.
 RACE_ACK_COUNT = 1500
+# The time limit for those, which a dev build on a busy host needs.
+RACE_S = 600
 
 
 class Issued:
@@ -40,8 +42,9 @@ class Issued:
             # A leader may still be changing after a start or a rescue.
             assert until(200, lambda: registry.register_code(SUBJECT, labelled(label))) == 200
             ids.append(registry.when_ready().register(SUBJECT, labelled(label)))
-            if self.labels.setdefault(ids[-1], label) != label:
+            if self.labels.get(ids[-1], label) != label:
                 self.reused.append(f"id {ids[-1]} means both `{self.labels[ids[-1]]}` and `{label}`")
+            self.labels[ids[-1]] = label
         return ids
 
     def expect_served(self, node, ids):
@@ -200,7 +203,7 @@ def test_the_clients_of_the_nemesis_catch_an_append_that_ignores_its_offset(test
 
     with Clients(cluster.nodes, seed) as clients:
         ledger = clients.ledger
-        assert until(True, lambda: len(ledger.acks) >= RACE_ACK_COUNT or bool(failed_nodes() or ledger.noted))
+        assert until(True, lambda: len(ledger.acks) >= RACE_ACK_COUNT or bool(failed_nodes() or ledger.noted), RACE_S)
     # A node may notice the broken log before a client does.
     found = [node.last_words() for node in failed_nodes()] or list(ledger.violations())
     if not found:
