@@ -1,5 +1,5 @@
-//! The user's own commands, which `ouzel queue work` and `ouzel consume --exec` run. They work on whatever producers
-//! send, so a bug in one of them must not hand out our login.
+//! The user's own commands, which `ouzel queue work` and `ouzel consume --exec CMD` run. They work on whatever
+//! producers send, so a bug in one of them must not hand out our login.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

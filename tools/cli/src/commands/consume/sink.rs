@@ -1,4 +1,4 @@
-//! `ouzel consume --exec`: collects a batch, runs the user's command on it until that succeeds, and then commits.
+//! `ouzel consume --exec CMD`: collects a batch, runs the user's command on it until that succeeds, and then commits.
 //!
 //! The member only gives up partitions while it polls, and it doesn't poll while the command runs. So a rebalance
 //! either waits for the batch to be committed, or takes the partition's records out before the command has seen them.

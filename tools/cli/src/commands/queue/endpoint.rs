@@ -1,4 +1,4 @@
-//! The URL to which `ouzel queue work --url` posts jobs. The server may be anyone's, so it never gets the cluster's
+//! The URL to which `ouzel queue work --url URL` posts jobs. The server may be anyone's, so it never gets the cluster's
 //! credentials, its redirects are not followed, and only the status of its responses is used.
 
 use std::error::Error;
