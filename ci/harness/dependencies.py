@@ -7,7 +7,6 @@ each other. cargo checks each restored crate by its fingerprint, as it checks an
 import contextlib
 import fcntl
 import os
-import re
 import shutil
 import tomllib
 from pathlib import Path
@@ -15,9 +14,7 @@ from pathlib import Path
 from harness import cache, command
 
 PINS = ("rust-toolchain.toml", "Cargo.lock", "Cargo.toml")
-# cargo takes a unit for compiled if it has a fingerprint, so the fingerprints are copied last.
-FOLDERS = ("build", "deps", ".fingerprint")
-UNIT_HASH = re.compile(r"-([0-9a-f]{16})(?:\.|$)")
+FINGERPRINT = "fingerprint"
 # A snapshot takes one or two gigabytes.
 SNAPSHOTS_MAX = 2
 
@@ -31,7 +28,7 @@ def cached(name):
 
     with cargo_lock(directory), cache.locked(kind):
         snapshot = cache.lookup(kind, pins)
-        if snapshot and not (directory / ".fingerprint").exists():
+        if snapshot and not (directory / "build").exists():
             copy_units(Path(snapshot), directory)
 
     yield
@@ -59,24 +56,21 @@ def delete(snapshot):
 
 def copy_units(source, destination):
     """Copies the files of the registry's crates, with the times by which cargo judges them."""
-    units = units_of(source)
-    for folder in FOLDERS:
-        (destination / folder).mkdir(parents=True, exist_ok=True)
-        for path in source.glob(f"{folder}/*"):
-            if not units.intersection(UNIT_HASH.findall(path.name)):
-                continue
-            if path.is_dir():
-                shutil.copytree(path, destination / folder / path.name, dirs_exist_ok=True)
-            else:
-                shutil.copy2(path, destination / folder)
+    destination.mkdir(parents=True, exist_ok=True)
+    for unit in units_of(source):
+        # cargo takes a unit for compiled if it has a fingerprint, so that is copied last.
+        shutil.copytree(
+            source / unit, destination / unit, ignore=shutil.ignore_patterns(FINGERPRINT), dirs_exist_ok=True
+        )
+        shutil.copytree(source / unit / FINGERPRINT, destination / unit / FINGERPRINT, dirs_exist_ok=True)
 
 
 def units_of(directory):
-    """Returns the hashes of the completely compiled units that belong to crates of the registry."""
+    """Returns the completely compiled units that belong to crates of the registry, as `build/PACKAGE/HASH`."""
     packages = tomllib.loads(Path(command.ROOT, "Cargo.lock").read_text())["package"]
     foreign = {package["name"] for package in packages if "source" in package}
-    units = (path.parent.name.rsplit("-", 1) for path in directory.glob(".fingerprint/*/*.json"))
-    return {unit for package, unit in units if package in foreign}
+    units = (path.parents[1].relative_to(directory) for path in directory.glob(f"build/*/*/{FINGERPRINT}/*.json"))
+    return {unit for unit in units if unit.parent.name in foreign}
 
 
 @contextlib.contextmanager

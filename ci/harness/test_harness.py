@@ -79,8 +79,8 @@ def test_a_failed_installation_leaves_nothing_for_the_next():
 
 
 def test_the_cache_restores_the_crates_of_the_registry_and_not_ours(tmp_path, monkeypatch):
-    theirs = [f".fingerprint/bytes-{1:016}/lib-bytes.json", f"deps/libbytes-{1:016}.rlib"]
-    ours = [f".fingerprint/ouzel-storage-{2:016}/lib-ouzel_storage.json", f"deps/libouzel_storage-{2:016}.rlib"]
+    theirs = ["build/bytes/1/fingerprint/lib-bytes.json", "build/bytes/1/out/libbytes-1.rlib"]
+    ours = ["build/ouzel-storage/2/fingerprint/lib-ouzel_storage.json", "build/ouzel-storage/2/out/lib-2.rlib"]
     monkeypatch.setattr(command, "TARGET", tmp_path)
     build = tmp_path / "debug"
     with dependencies.cached("debug"):

@@ -25,7 +25,7 @@ pub(crate) fn is_passing(error: &io::Error) -> bool {
 pub(crate) async fn pause(core: &Rc<Core>, waiting: &'static str, error: &io::Error) {
     let now = core.now();
     let next = |due| (due <= now.as_nanos()).then_some(now.as_nanos() + WARNING_INTERVAL_NS);
-    if NEXT_WARNING_NS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
+    if NEXT_WARNING_NS.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
         tracing::warn!(waiting, %error, "out of file descriptors or kernel memory, retrying; check `ulimit -n`");
     }
     core.sleep_until(now + PAUSE).await;

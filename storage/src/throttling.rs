@@ -63,7 +63,7 @@ impl CommitPacer {
         let turn = |next_ns| Instant::from_nanos(next_ns).clamp(now - BURST_TIME, now + WAIT_MAX);
 
         let advance = |next_ns| Some((turn(next_ns) + interval).as_nanos());
-        let next_ns = self.device.next_turn_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
+        let next_ns = self.device.next_turn_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
         Some(turn(next_ns)).filter(|at| *at > now)
     }
 

@@ -208,8 +208,8 @@ impl CheckMap {
             Err(problem) => problem,
         };
         let seed = segment.seed();
-        let slots = bytes.get(CHECK_SLOT_BYTES..).unwrap_or(&[]).chunks_exact(CHECK_SLOT_BYTES);
-        let mut slots = slots.map(|slot| SlotBytes::read_from_bytes(slot).ok()?.slot_anywhere(seed).ok());
+        let (slots, _) = bytes.get(CHECK_SLOT_BYTES..).unwrap_or(&[]).as_chunks::<CHECK_SLOT_BYTES>();
+        let mut slots = slots.iter().map(|slot| SlotBytes::read_from_bytes(slot).ok()?.slot_anywhere(seed).ok());
         let mut map = Self::new(segment);
         let follows = |slot: &CheckSlot, end: u64| u64::from(slot.position) == end && slot.end() <= valid_bytes;
         while map.covered_bytes() < valid_bytes

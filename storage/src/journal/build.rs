@@ -130,7 +130,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
     // The payload is scattered over several slices. Skip what earlier fragments took, and collect the next `bytes`.
     let mut skip = indexed.sent_bytes;
     let mut take = bytes;
-    let mut parts: SmallVec<[&[u8]; 4]> = SmallVec::new();
+    let mut parts: SmallVec<&[u8], 4> = SmallVec::new();
     for part in indexed.entry.parts.iter().map(|part| &part[..]).chain([&indexed.entry.body[..]]) {
         let from = skip.min(part.len());
         skip -= from;

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 #[derive(Default)]
 pub(super) struct Selection {
     /// Adjacent batches share one range.
-    ranges: SmallVec<[Range<usize>; 1]>,
+    ranges: SmallVec<Range<usize>, 1>,
     bytes: usize,
 }
 

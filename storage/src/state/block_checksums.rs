@@ -81,7 +81,7 @@ impl BlockChecksums {
 
 /// Returns the checksums of the whole blocks in `bytes`.
 pub(crate) fn of_bytes(bytes: &[u8]) -> Vec<u32> {
-    bytes.chunks_exact(BLOCK).map(crc::crc32c).collect()
+    bytes.as_chunks::<BLOCK>().0.iter().map(|block| crc::crc32c(block)).collect()
 }
 
 #[cfg(test)]

@@ -157,10 +157,10 @@ fn part(header: &[&str], numbers: &[usize], rows: &[Vec<String>], columns: &[usi
     let mut table = Table::new();
     match width {
         Some(width) => {
-            table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
+            table.load_style(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
             table.set_width(width);
         }
-        None => drop(table.load_preset(presets::NOTHING)),
+        None => drop(table.load_style(presets::NOTHING)),
     }
     table.set_header(columns.iter().filter_map(|column| header.get(*column)));
     for row in rows {

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags, KernelConfig,
-    LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite, Request,
-    WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    KernelConfig, LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyWrite, Request, WriteFlags,
 };
 use parking_lot::Mutex;
 
@@ -93,7 +93,7 @@ impl Filesystem for DiskFile {
         reply.attr(&ATTRIBUTES_VALID, &self.attributes(inode));
     }
 
-    fn open(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _request: &Request, inode: INodeNo, _flags: OpenFlags, _kills_suid: bool, reply: ReplyOpen) {
         if inode == FILE {
             // The page cache would hide lost writes from readers, and would outlive a cut.
             reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
@@ -157,7 +157,7 @@ impl Filesystem for DiskFile {
         _handle: FileHandle,
         _offset: u64,
         _length: u64,
-        _mode: i32,
+        _mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         reply.error(Errno::EOPNOTSUPP);

@@ -172,9 +172,6 @@ impl Command {
     }
 
     /// Returns the lowest feature level whose binaries can read the record of the command.
-    ///
-    /// Do not use recursion here, because Rust 1.95 miscompiles a function that returns the `max` of its own call
-    /// (`docs/design/testing.md`).
     pub(super) fn level(&self) -> FeatureLevel {
         match self {
             Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } if name == internal::SCHEMAS_TOPIC => {

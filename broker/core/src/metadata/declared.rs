@@ -12,7 +12,7 @@ use crate::limits::REPLICATION_FACTOR_MAX;
 use crate::topic_config::{ConfigEntry, ConfigOrigin};
 
 /// A list of nodes, with room for both the old and the new replicas of a reassignment.
-type Nodes = SmallVec<[NodeId; 2 * REPLICATION_FACTOR_MAX as usize]>;
+type Nodes = SmallVec<NodeId, { 2 * REPLICATION_FACTOR_MAX as usize }>;
 
 /// The replica list of one partition for Kafka's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl MetadataImage {
         let target = moving.named_nodes();
         let has_records = moving.nodes.len() == actual.len() && target.iter().all(|node| actual.contains(node));
         if has_records && leader.is_none_or(|leader| target.contains(&leader)) {
-            replicas.nodes = Nodes::from_slice(target);
+            replicas.nodes = Nodes::from(target);
             return replicas;
         }
 
@@ -63,7 +63,7 @@ impl MetadataImage {
     fn without_extra(&self, topic: &Topic, partition: &Partition) -> Nodes {
         let actual = self.replicas(partition);
         let count = self.declared_count(topic, partition);
-        let mut nodes = Nodes::from_slice(actual);
+        let mut nodes = Nodes::from(actual);
         if count < actual.len() {
             let is_redundant = |index: &usize| !partition.is_pinned() && self.rack_mates(actual[*index], actual) > 1;
             nodes.remove((1..actual.len()).rfind(is_redundant).unwrap_or(count));

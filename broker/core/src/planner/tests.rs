@@ -233,11 +233,9 @@ fn old_topics_spread_over_added_cores_without_a_copy() {
 fn large_partitions_swap_with_small_ones_until_the_disks_are_even() {
     let mut image = cluster(5, &[60]);
     (0..5).for_each(|node| run(&mut image, Command::SetDiskSize { node: NodeId(node), bytes: 1_000 }));
-    let is_large = |partition| image.replicas(partition).contains(&NodeId(0));
-    let size =
-        |(.., partition): (_, _, _)| (crate::Partition::clone(partition), if is_large(partition) { 20 } else { 1 });
-    let sizes: Vec<_> =
-        image.partitions().map(size).map(|(partition, bytes)| (partition.partition_id, bytes)).collect();
+    let is_large = |partition: &crate::Partition| image.replicas(partition).contains(&NodeId(0));
+    let size = |partition: &crate::Partition| if is_large(partition) { 20 } else { 1 };
+    let sizes: Vec<_> = image.partitions().map(|(.., partition)| (partition.partition_id, size(partition))).collect();
     let uses = |image: &MetadataImage| {
         let of_node = |node| {
             let is_here = |(id, _): &(_, _)| image.replicas(image.locate(*id).unwrap().2).contains(&node);

@@ -34,7 +34,6 @@ pub(super) enum Request {
 }
 
 /// Handles the requests on stdin until it closes. Call it from `main`, in place of any other work.
-#[must_use]
 pub fn run_schema_worker() -> ExitCode {
     let thread = confine().and_then(|()| std::thread::Builder::new().stack_size(STACK_BYTES).spawn(handle_requests));
     match thread.map(|thread| thread.join()) {

@@ -21,7 +21,7 @@ use ouzel_protocol::holders::Holder;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules};
 use ouzel_protocol::{BatchError, BatchHeader, Codec, Durability, ErrorCode, ProducerId, ShardIndex};
 use ouzel_runtime::{pace, remote_oneshot};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 pub(crate) use self::inline::{TargetScratch, Targets, try_dispatch};
 use crate::connection::Connection;
@@ -149,7 +149,7 @@ pub(crate) async fn append_durably(
     let parse = |batch: &[u8]| check_produced(batch).map_err(|error| refused(&error));
     let mut checks = RequestChecks::default();
     let request = check_whole(state, (topic, -1), at, batch, &mut checks, parse).await?;
-    let mut dispatched = owner::append(state, smallvec![request]).await;
+    let mut dispatched = owner::append(state, [request].into()).await;
     produced(state, &mut dispatched).await;
 
     match dispatched[0].outcome {

@@ -15,7 +15,7 @@ use ouzel_protocol::records::InvalidRecord;
 use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::Instant;
 use ouzel_runtime::remote_oneshot::Receiver;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::connection::Connection;
 use crate::connection::request::RequestResources;
@@ -132,7 +132,7 @@ pub(crate) struct RemoteAppend {
 pub(crate) struct DispatchedProduce<R> {
     pub(crate) pending: PendingProduce<R>,
     pub(crate) appends: Vec<PartitionAppend>,
-    pub(crate) remote: SmallVec<[RemoteAppend; 1]>,
+    pub(crate) remote: SmallVec<RemoteAppend, 1>,
     /// Memory of batches that were compressed again, until the other shards have them.
     pub(crate) _compressed: Vec<BodyGrant>,
 }
@@ -228,8 +228,13 @@ async fn serve<C: ProduceConnection>(connection: &C, queue: usize) {
         pace_partitions(appends.len()).await;
         let has_hopped = !remote.is_empty();
         for RemoteAppend { indices, outcomes } in remote {
-            let gone =
-                || smallvec![AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()); indices.len()];
+            let gone = || {
+                std::iter::repeat_n(
+                    AppendOutcome::refused(ErrorCode::ShardUnavailable, state.shard.now()),
+                    indices.len(),
+                )
+                .collect()
+            };
             let outcomes = outcomes.await.unwrap_or_else(|_| gone());
             for (index, outcome) in indices.iter().zip(outcomes) {
                 if let Some(append) = appends.get_mut(*index) {

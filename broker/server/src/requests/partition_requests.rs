@@ -54,7 +54,7 @@ pub(crate) const NO_STAMP: i64 = -1;
 
 /// A list with an entry for each batch that a request has for one shard. There is often just one, because librdkafka
 /// sends a request per partition, and other clients spread theirs over all shards.
-pub(crate) type BatchList<T> = SmallVec<[T; 1]>;
+pub(crate) type BatchList<T> = SmallVec<T, 1>;
 
 /// A checked batch on its way to the owner of its partition.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use crate::config::{BLOCK, CHUNK_BYTES_MAX, SMALL_CHUNK_STEP_BYTES};
 
 /// A range of the log as slices of its chunks. Most ranges need one slice or two.
-pub(crate) type Slices = SmallVec<[SharedSlice; 2]>;
+pub(crate) type Slices = SmallVec<SharedSlice, 2>;
 
 /// One batch whose bytes are in the chunks.
 #[derive(Clone, Copy, Debug)]

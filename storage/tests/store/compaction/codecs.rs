@@ -18,7 +18,7 @@ fn a_batch_of_any_size_changes_only_its_codec() {
             for bytes in [900, 150_000, 7 * MIB / 4, 9 * MIB / 4] {
                 let plain = batch(dialect, bytes);
                 let mut batch = plain.clone();
-                let high = Some(9).filter(|_| bytes < MIB);
+                let high = (bytes < MIB).then_some(9);
                 for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd, Codec::None] {
                     batch = recompress(store, &batch, (codec, high), 3 * MIB).await.expect("it fits");
                     assert_eq!(check_produced(&batch).expect("valid").codec(), Ok(codec));

@@ -49,7 +49,7 @@ const HINTS_FROM: i16 = 16;
 const NO_SESSION: (i32, i32) = (0, -1);
 
 /// A list that needs no allocation for the few partitions of a usual consumer.
-type PartitionList<T> = SmallVec<[T; 4]>;
+type PartitionList<T> = SmallVec<T, 4>;
 
 /// The session of a connection, except while a request uses it, and the permit for the session's memory.
 #[derive(Default)]

@@ -118,7 +118,7 @@ pub(crate) struct PartitionResult {
 }
 
 /// The results that are news for the client, with the positions of their partitions.
-pub(crate) type ChangedResults = SmallVec<[(usize, PartitionResult); 4]>;
+pub(crate) type ChangedResults = SmallVec<(usize, PartitionResult), 4>;
 
 /// The error of a session that has no room for another partition.
 #[derive(Debug)]
@@ -488,7 +488,7 @@ impl FetchSession {
     pub(crate) fn partition_responses(
         &self,
         news: &[(usize, PartitionResult)],
-    ) -> SmallVec<[FetchPartitionResponse<'static>; 4]> {
+    ) -> SmallVec<FetchPartitionResponse<'static>, 4> {
         news.iter()
             .map(|(position, partition_result)| partition_result.response(self.cached(*position).partition))
             .collect()
@@ -500,7 +500,7 @@ impl FetchSession {
         &'s self,
         news: &[(usize, PartitionResult)],
         mut responses: &'s [FetchPartitionResponse<'static>],
-    ) -> SmallVec<[FetchTopicResponse<'s>; 2]> {
+    ) -> SmallVec<FetchTopicResponse<'s>, 2> {
         let is_same = |(one, _): &(usize, PartitionResult), (next, _): &(usize, PartitionResult)| {
             self.cached(*one).is_of_same_topic(self.cached(*next))
         };

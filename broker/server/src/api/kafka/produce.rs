@@ -56,7 +56,7 @@ const EXPLAINED_COUNT_MAX: usize = 16;
 pub(crate) struct Topics {
     /// The names of all topics, one after the other.
     names: String,
-    ends: SmallVec<[TopicEnd; 2]>,
+    ends: SmallVec<TopicEnd, 2>,
 }
 
 /// The end of one topic's name and the end of its partitions, with the id that the request gave.
@@ -301,7 +301,7 @@ fn respond_at_once(
     refusals: &[String],
 ) -> HandlerResult {
     let mut hints = LeaderHints::default();
-    let partitions: SmallVec<[_; 4]> =
+    let partitions: SmallVec<_, 4> =
         partition_responses(connection, appends, permit.version(), refusals, &mut hints).collect();
 
     let rows = topics.iter().map(|(name, topic_id, range)| ProduceTopicResponse {
@@ -309,7 +309,7 @@ fn respond_at_once(
         topic_id,
         partition_responses: (&partitions[range]).into(),
     });
-    let rows: SmallVec<[ProduceTopicResponse<'_>; 2]> = rows.collect();
+    let rows: SmallVec<ProduceTopicResponse<'_>, 2> = rows.collect();
     permit.respond(connection, &response(connection, rows.as_slice().into(), &hints))
 }
 

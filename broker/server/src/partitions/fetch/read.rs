@@ -88,7 +88,7 @@ impl<Read: AsRef<ReadRequest>> RoutedFetch<'_, Read> {
     /// Returns the outcomes in request order.
     async fn read_within(&self, limit: ReadLimit, order: &ReadOrder, earlier: Option<EmptyRead>) -> Vec<ReadOutcome> {
         let may_have_news = |(shard, _): &&Run| earlier.as_ref().is_none_or(|read| read.woken_by.contains(shard));
-        let runs: SmallVec<[&Run; 4]> = order.runs.iter().filter(may_have_news).collect();
+        let runs: SmallVec<&Run, 4> = order.runs.iter().filter(may_have_news).collect();
 
         let mut outcomes = match earlier {
             Some(read) => read.outcomes,

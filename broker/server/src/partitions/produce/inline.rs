@@ -230,7 +230,7 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
 }
 
 /// Returns the list for an owner, which is added if this is its first batch.
-fn batches_for(owners: &mut SmallVec<[OwnerBatches; 1]>, shard: ShardIndex) -> &mut OwnerBatches {
+fn batches_for(owners: &mut SmallVec<OwnerBatches, 1>, shard: ShardIndex) -> &mut OwnerBatches {
     let index = owners.iter().position(|owner| owner.shard == shard).unwrap_or_else(|| {
         owners.push(OwnerBatches::with_capacity(shard, 0));
         owners.len() - 1

@@ -8,7 +8,6 @@ use ouzel_protocol::batch::check_batch;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, LeaderEpoch};
 use ouzel_runtime::pace;
-use smallvec::smallvec;
 
 use super::batches::{self, Framing};
 use super::machine::StateMachine;
@@ -71,6 +70,6 @@ async fn dispatch(
     }
     let header = check_batch(&batch).expect("the batch was just built");
     let request = AppendRequest::internal(at, header, batch);
-    let dispatched = owner::append(state, smallvec![request]).await.pop().expect("each batch has an outcome");
+    let dispatched = owner::append(state, [request].into()).await.pop().expect("each batch has an outcome");
     if dispatched.outcome.error.is_none() { Ok(dispatched) } else { Err(dispatched.outcome.error) }
 }

@@ -117,7 +117,7 @@ impl Waiting<'_> {
             });
             if progress.waits_since.get() == Some(since) && progress.read_error().is_none() {
                 let line = match &reason {
-                    Some(reason) => Some(reason.as_str()).filter(|_| told.as_ref() != Some(reason)),
+                    Some(reason) => (told.as_ref() != Some(reason)).then_some(reason.as_str()),
                     None if is_starting => None,
                     None => std::mem::take(&mut may_tell_of_end).then(|| self.at_end(progress.printed.get())),
                 };

@@ -89,7 +89,8 @@ impl Secrets {
         for value in values {
             // A value may be a list, a user with a password, or a line of JAAS with quoted passwords.
             let parts: Vec<&str> = value.split(['"', '\'']).collect();
-            let quoted = parts.chunks_exact(2).filter(|pair| !pair[0].ends_with("username=")).map(|pair| pair[1]);
+            let quoted =
+                parts.as_chunks().0.iter().filter(|[before, _]| !before.ends_with("username=")).map(|[_, text]| *text);
             let password = value.split_once(':').map(|(_, password)| password);
             let first = value.split(['"', '\'', ' ', ';']).next();
             let pieces = quoted.chain(first).chain(password).chain(value.split(',')).chain([value]);
