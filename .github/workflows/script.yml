@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: ${{ inputs.minutes }}
     # Power cuts and the nemesis need root and devices. The package is installed only where no systemd runs.
     container:
-      image: buildpack-deps:bookworm
+      image: gcc:16
       options: --privileged --init --volume /dev:/dev
     env:
       HOME: /root
@@ -26,6 +26,16 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - uses: actions/cache@v4
         with:
           path: /var/cache/ouzel-ci

@@ -29,9 +29,9 @@ TOOLS = (
     "containers",
     (
         "podman-compose==1.6.0",
-        "check-jsonschema==0.39.0",
+        "check-jsonschema==0.40.0",
         "kubernetes-validate==1.37.0",
-        "cyclonedx-python-lib==11.12.0",
+        "cyclonedx-python-lib==11.14.0",
     ),
 )
 UNSHARE = ["unshare", "--net", "--mount", "--pid", "--cgroup", "--fork", "--kill-child", "--mount-proc"]

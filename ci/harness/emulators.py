@@ -25,8 +25,7 @@ from harness.program import Program
 from harness.results import until
 from harness.security.ca import openssl
 
-# Later versions need Node.js 21 or newer.
-AZURITE = ("azurite", ("azurite@3.35.0",))
+AZURITE = ("azurite", ("azurite@3.38.0",))
 ACCOUNT, ACCOUNT_KEY = "testaccount", base64.b64encode(b"test-account-key").decode()
 KMS_HEADER = "x-amz-server-side-encryption"
 

@@ -51,7 +51,7 @@ class Registry:
         is_reused = self.connection.sock is not None
         try:
             return self.exchange(request)
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             # The server closes idle connections, which we only notice now.
             if not is_reused:
                 raise

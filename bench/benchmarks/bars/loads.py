@@ -210,7 +210,7 @@ def generator():
         command.prepared("prepare_host")
         if not os.path.exists("/usr/include/librdkafka/rdkafka.h"):
             command.prepared("install_programs", "no-program:librdkafka-dev")
-        flags = ["-O2", "-Wall", "-pthread", "-o", f"{directory}/load"]
+        flags = ["-std=gnu23", "-O2", "-Wall", "-pthread", "-o", f"{directory}/load"]
         install.Installed().run([install.need("cc"), *flags, "load.c", "kafka.c", "-lrdkafka"], cwd=SOURCES)
 
     sources = [install.contents(path) for path in sorted(glob.glob(f"{SOURCES}/*"))]

@@ -63,7 +63,7 @@ def running(*workers):
 
     def progress():
         before = list(latest)
-        assert until(True, lambda: all(map(int.__gt__, latest, before)), every_s=0.01), "the clients go on"
+        assert until(True, lambda: all(map(int.__gt__, latest, before, strict=True)), every_s=0.01), "the clients go on"
         return list(latest)
 
     with concurrent.futures.ThreadPoolExecutor(len(workers)) as pool:

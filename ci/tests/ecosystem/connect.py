@@ -73,7 +73,7 @@ class Worker:
         try:
             with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
                 return json.loads(response.read() or "{}")
-        except (urllib.error.URLError, ConnectionError, TimeoutError):
+        except urllib.error.URLError, ConnectionError, TimeoutError:
             return None
 
     def ready(self):

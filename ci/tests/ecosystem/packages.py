@@ -21,16 +21,15 @@ FLINK = (
 )
 # Flink's own start script opens these packages.
 FLINK_FLAGS = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("java.lang", "java.util")]
-# The registry's distribution. It needs a newer Java than Debian 12 has, which comes from conda-forge.
+# The registry's distribution.
 APICURIO = "io.apicurio:apicurio-registry-app:3.3.3:tar.gz:all"
-JAVA_21 = ("ecosystem/java-21", ("openjdk=21",))
 # OpenTofu is the open-source fork of Terraform. conda-forge does not have the provider, so Go compiles it.
 OPENTOFU = ("ecosystem/opentofu", ("opentofu=1.11.5",))
 TERRAFORM_PROVIDER = ("ecosystem/terraform-provider", "github.com/Mongey/terraform-provider-kafka@v0.13.1")
 
 # From PyPI: the framework, its Kafka client and its state store.
-FAUST = ("ecosystem/faust", ("faust-streaming==0.15.3", "aiokafka==0.14.0", "rocksdict==0.3.29"))
-QUIX = ("ecosystem/quix", ("quixstreams==3.28.1", "confluent-kafka==2.12.2", "rocksdict==0.3.29"))
+FAUST = ("ecosystem/faust", ("faust-streaming==0.15.6", "aiokafka==0.15.0", "rocksdict==0.3.29"))
+QUIX = ("ecosystem/quix", ("quixstreams==3.28.2", "confluent-kafka==2.12.2", "rocksdict==0.3.29"))
 
 
 def path(*parts):

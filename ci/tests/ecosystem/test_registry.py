@@ -125,7 +125,7 @@ def registry_of(bootstrap, installed, directory):
         )
     return Program(
         [
-            os.path.join(installed.conda(*packages.JAVA_21), "java"),
+            install.need("java"),
             "-Xmx384M",
             "-XX:TieredStopAtLevel=1",
             "-XX:+UseSerialGC",

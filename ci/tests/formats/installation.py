@@ -151,6 +151,7 @@ def with_clock(testbed, start_s):
     library, script = directory / "clock.so", directory / "ouzel"
     execute(
         "cc",
+        "-std=gnu23",
         "-shared",
         "-fPIC",
         f"-DSHIFT_S={start_s - int(time.time())}",

@@ -58,7 +58,7 @@ class Service(Child):
             ):
                 try:
                     resource.setrlimit(kind, (most, most))
-                except (ValueError, OSError):
+                except ValueError, OSError:
                     pass
             os.umask(int(setting("UMask"), 8))
 

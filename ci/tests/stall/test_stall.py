@@ -175,7 +175,7 @@ def within(limit_s, action):
     began = time.monotonic()
     try:
         action()
-    except (OSError, wire.Refused):
+    except OSError, wire.Refused:
         return None
     took = time.monotonic() - began
     return took if took <= limit_s else None
