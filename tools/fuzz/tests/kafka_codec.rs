@@ -14,9 +14,6 @@ use ouzel_protocol::kafka::{ApiKey, DecodeError, DecodeProblem, EncodeError, Req
 /// Number of random values for each version of each message.
 const ROUNDS: u64 = 40;
 
-/// Versions that the other side lists but cannot read. Tests in `protocol` check their bytes.
-const UNREAD: [(ApiKey, i16); 2] = [(ApiKey::OffsetCommit, 10), (ApiKey::OffsetFetch, 10)];
-
 /// Returns the first seed; `OUZEL_FUZZ_SEED` sets another one.
 fn seed() -> u64 {
     std::env::var("OUZEL_FUZZ_SEED").map_or(1, |text| text.parse().expect("a number"))
@@ -132,39 +129,8 @@ fn parse(rest: &mut &str) -> Tree {
     })
 }
 
-/// Removes the fields that only one side has, for versions that the other side does not know.
-fn forget_newer(tree: &mut Tree) {
-    match tree {
-        Tree::Atom(_) => {}
-        Tree::List(elements) => elements.iter_mut().for_each(forget_newer),
-        Tree::Fields(fields) => {
-            // Fields of InitProducerId 6 and WriteTxnMarkers 2, and fields without a version so far.
-            const NEWER: [&str; 5] = [
-                "transaction_version",
-                "enable_2_pc",
-                "keep_prepared_txn",
-                "ongoing_txn_producer_epoch",
-                "ongoing_txn_producer_id",
-            ];
-            let has = |wanted: &str| fields.iter().any(|(name, _)| name == wanted);
-            let is_api_versions = has("client_software_name");
-            let is_deleted_group = has("group_id") && has("error_code") && fields.len() == 3 && has("error_message");
-            fields.retain(|(name, value)| match name.as_str() {
-                // Fields of ApiVersions 5, DeleteGroups 3 and DescribeLogDirs 5.
-                "cluster_id" | "node_id" => !is_api_versions,
-                "error_message" => !is_deleted_group,
-                "is_cordoned" => false,
-                // A field of OffsetCommit 10 and OffsetFetch 10. In other messages it is zero on both sides.
-                "topic_id" => *value != Tree::Atom("0".repeat(32)),
-                name => !NEWER.contains(&name),
-            });
-            fields.iter_mut().for_each(|(_, value)| forget_newer(value));
-        }
-    }
-}
-
 /// Returns the fields that the other side names differently, with their names here. A field without a name here belongs
-/// to a version that only Kafka's brokers send, or that Kafka has removed.
+/// to a version that only Kafka's brokers send, that Kafka has removed, or that needs two-phase commit.
 fn other_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
     match key {
         ApiKey::AddPartitionsToTxn => &[
@@ -179,10 +145,15 @@ fn other_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
             ("results_by_partition", Some("partitions")),
             ("partition_error_code", Some("error_code")),
         ],
+        ApiKey::InitProducerId => &[
+            ("enable_2_pc", None),
+            ("keep_prepared_txn", None),
+            ("ongoing_txn_producer_epoch", None),
+            ("ongoing_txn_producer_id", None),
+        ],
         ApiKey::WriteTxnMarkers => {
             &[("transaction_result", Some("committed")), ("partition_indexes", Some("partitions"))]
         }
-        ApiKey::TxnOffsetCommit => &[("generation_id", Some("generation_id_or_member_epoch"))],
         ApiKey::DescribeTransactions | ApiKey::ListTransactions => &[
             ("transaction_states", Some("transactions")),
             ("transaction_state", Some("state")),
@@ -191,16 +162,6 @@ fn other_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
             ("topic", Some("name")),
         ],
         ApiKey::ShareFetch => &[("partition_max_bytes", None)],
-        _ => &[],
-    }
-}
-
-/// Returns the fields of versions that the other side does not know, in the form of [`other_names`].
-fn newer_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
-    match key {
-        ApiKey::ShareFetch => &[("share_acquire_mode", None), ("is_renew_ack", None)],
-        ApiKey::ShareAcknowledge => &[("is_renew_ack", None), ("acquisition_lock_timeout_ms", None)],
-        ApiKey::DescribeShareGroupOffsets => &[("lag", None)],
         _ => &[],
     }
 }
@@ -250,16 +211,17 @@ fn check<Ours: Debug + PartialEq, Theirs: Debug>(side: &Side<Ours, Theirs>) {
                 let value = (side.sample)(key, version, &mut Sampler::new(seed + round));
                 let mut bytes = Vec::new();
                 (side.encode)(&value, version, &mut bytes).unwrap_or_else(|e| panic!("{}: {e}", context()));
-                if (known.min..=known.max).contains(&version) && !UNREAD.contains(&(key, version)) {
+                if (known.min..=known.max).contains(&version) {
                     let mut input = Bytes::copy_from_slice(&bytes);
                     let their_value = (side.their_decode)(theirs, &mut input, version);
                     assert!(input.is_empty(), "{}: {} bytes are left", context(), input.len());
-                    let mut seen = tree(&value);
                     let mut expected = tree(&their_value);
                     rename(&mut expected, other_names(key));
-                    rename(&mut seen, newer_names(key));
-                    forget_newer(&mut seen);
-                    forget_newer(&mut expected);
+                    let mut seen = tree(&value);
+                    if key == ApiKey::OffsetFetch && version < 8 {
+                        // We use one struct for the topics of all versions, while they have two.
+                        rename(&mut seen, &[("topic_id", None)]);
+                    }
                     assert_eq!(seen, expected, "{}", context());
                     assert_eq!((side.their_encode)(&their_value, version), bytes, "{}", context());
                 }
