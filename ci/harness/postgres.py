@@ -2,7 +2,6 @@
 
 import glob
 import os
-import select
 import shutil
 import signal
 import subprocess
@@ -12,6 +11,7 @@ import time
 from harness import command, install
 from harness.ports import free_ports
 from harness.program import Child, execute
+from harness.results import until
 
 READY_WITHIN_S = 60
 
@@ -79,10 +79,8 @@ class Postgres(Child):
         self.process.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, self.process.pid, os.WSTOPPED)
         for child in install.contents(f"/proc/{self.process.pid}/task/{self.process.pid}/children").split():
-            backend = os.pidfd_open(int(child))
             os.kill(int(child), signal.SIGKILL)
-            select.select([backend], [], [], self.stopped_within_s)
-            os.close(backend)
+            assert until(True, lambda: "State:\tZ" in install.contents(f"/proc/{child}/status"), every_s=0.01)
         super().kill()
 
     def run(self, *statements):

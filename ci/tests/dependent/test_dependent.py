@@ -160,5 +160,5 @@ def test_the_crates_can_be_published():
     # The client gets the protocol from a temporary registry, and cargo never unpacks or compiles such a crate again.
     for unpacked in Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")).glob("registry/src/-*/ouzel-protocol-*"):
         shutil.rmtree(unpacked)
-    execute("cargo", "clean", "--quiet", "--locked", *TARGET, "--package", "ouzel-protocol")
+    shutil.rmtree(Path(TARGET[1], "debug", "build", "ouzel-protocol"), ignore_errors=True)
     execute("cargo", "publish", "--dry-run", "--allow-dirty", "--locked", *TARGET, *CRATES)
