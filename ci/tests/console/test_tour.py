@@ -432,7 +432,7 @@ def check_produce(console, topic):
     browser.click("#produce summary")
     for name, text in (("key", "k7"), ("value", "by hand"), ("headers", "via=form"), ("partition", "9" + ENTER)):
         browser.type(f"#produce-{name}", text)
-    browser.see("The record was not produced")
+    browser.see("No record was stored")
     for partition in range(3):
         if partition == 2:
             browser.click("#produce-null")
