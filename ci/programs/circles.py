@@ -22,6 +22,7 @@ LARGEST = {
     "broker/admin-api": 1,
     "tools/cli": 1,
     "tools/migration": 2,
+    "tools/mirror": 1,
     "tools/toolkit": 1,
     "broker/remote": 1,
     "broker/bucket": 1,

@@ -33,10 +33,11 @@ ALLOWED = {
     "ouzel-admin-api": "ouzel-client ouzel-protocol",
     "ouzel-toolkit": "ouzel-client ouzel-protocol",
     "ouzel-migration": "ouzel-client ouzel-protocol ouzel-toolkit",
+    "ouzel-mirror": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-migration",
     "ouzel-bench": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-admin-api",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
     "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket "
-    "ouzel-schemas",
+    "ouzel-schemas ouzel-mirror",
     "ouzel-next": "ouzel ouzel-protocol",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-remote",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "

@@ -68,6 +68,7 @@ mod inbound;
 mod json;
 mod listing;
 mod metadata;
+mod mirror_admin;
 mod missing_part;
 mod partitioner;
 mod payload;

@@ -82,7 +82,7 @@ impl Admin {
         self.cluster().retried(ask).await
     }
 
-    async fn call(
+    pub(crate) async fn call(
         &self,
         connection: &Connection,
         api: Api,

@@ -64,6 +64,12 @@ impl TopicDescription {
         self.restore.as_ref().is_some_and(|restore| !restore.is_finished)
     }
 
+    /// Returns whether the topic follows a topic in another cluster. Until it is promoted, writes fail with the error
+    /// `TopicIsMirror`.
+    pub fn is_mirror(&self) -> bool {
+        self.state == TopicState::Mirror
+    }
+
     pub(crate) fn of(response: DescribeTopicResponse) -> TopicDescription {
         let DescribeTopicResponse { name, topic_id, topic_state, configs, partitions, restore, tiers, .. } = response;
         let mut tiers = tiers.0.iter().peekable();

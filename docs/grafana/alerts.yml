@@ -286,3 +286,24 @@ groups:
         annotations:
           summary: A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}
           description: It is blocking read_committed consumers. Find it with `ouzel transaction list --older-than 5m`.
+      - alert: OuzelMirrorBlocked
+        expr: max by (job, topic, kind) (ouzel_mirror_problems{kind=~"diverged|stalled|deleted|setting|schema"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The mirror {{ $labels.topic }} has a problem of kind {{ $labels.kind }}, which blocks its promotion
+          description: Run `ouzel mirror status` for details. See "Mirrors" in docs/guides/monitoring.md.
+      - alert: OuzelMirrorLostRecords
+        expr: max by (job, topic) (ouzel_mirror_problems{kind="lost"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: The source of the mirror {{ $labels.topic }} deleted records before they were copied
+          description: Run `ouzel mirror status` for details. See "Mirrors" in docs/guides/monitoring.md.
+      - alert: OuzelMirrorCopierSilent
+        # A node that is cut off has an old report, so the newest one counts.
+        expr: min by (job, topic) (ouzel_mirror_report_age_seconds) > 5 * 60
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: No copier has reported on the mirror {{ $labels.topic }} for five minutes
+          description: The mirror is probably falling behind. See "Mirrors" in docs/guides/monitoring.md.

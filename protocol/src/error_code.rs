@@ -155,6 +155,8 @@ codes! {
     ChunkMissing = 1012, true, "the chunk that holds the records is missing from the bucket";
     ChunkDamaged = 1013, true, "the chunk that holds the records in the bucket is damaged or has an unknown format";
     TopicRestoring = 1014, true, "the topic is being restored from a backup, and is unavailable until that finishes";
+    TopicIsMirror = 1015, false,
+        "the topic is a read-only mirror of another cluster; write to the source, or promote the mirror first";
     Unknown = 65535, false, "an unknown error code";
 }
 

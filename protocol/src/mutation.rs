@@ -273,6 +273,12 @@ pub enum Mutation {
     SchemaLossIgnored,
     /// Each client connection leaks 64 KiB.
     ConnectionLeaksMemory,
+    /// The copier appends to a mirror without proving that the source has the same history.
+    MirrorProofSkipped,
+    /// The copier keeps following a topic that was deleted and created again at the source.
+    MirrorTopicIdIgnored,
+    /// The copier never moves a group's offsets backwards.
+    MirrorRewindIgnored,
 }
 
 thread_local! {

@@ -24,12 +24,13 @@ systemd-sysusers ouzel.conf
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload || :
   systemctl try-restart ouzel.service || :
+  systemctl try-restart 'ouzel-mirror@*.service' || :
 fi
 
 %preun
 if [ "$1" = 0 ]; then
   systemctl --no-reload disable ouzel.service || :
-  [ ! -d /run/systemd/system ] || systemctl stop ouzel.service || :
+  [ ! -d /run/systemd/system ] || systemctl stop 'ouzel-mirror@*.service' ouzel.service || :
   rm -rf /var/lib/ouzel-marker
 fi
 
@@ -41,6 +42,7 @@ fi
 %config(noreplace) /etc/ouzel/ouzel.toml
 /usr/bin/ouzel
 /usr/lib/systemd/system/ouzel.service
+/usr/lib/systemd/system/ouzel-mirror@.service
 /usr/lib/sysusers.d/ouzel.conf
 /usr/lib/tmpfiles.d/ouzel.conf
 /usr/share/bash-completion/completions/ouzel

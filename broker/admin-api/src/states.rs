@@ -59,6 +59,32 @@ open_enums! {
         Leaderless = "leaderless",
     }
 
+    /// The phase of a topic that is or was a mirror.
+    pub enum MirrorPhase {
+        /// An existing topic is being turned into a mirror.
+        Adopting = "adopting",
+        Following = "following",
+        /// The topic is no longer a mirror, so it accepts producers.
+        Promoted = "promoted",
+    }
+
+    /// The kind of problem that a mirror has.
+    pub enum MirrorProblemKind {
+        /// The source has different records than the mirror.
+        Diverged = "diverged",
+        /// The source deleted records before they were copied.
+        Lost = "lost",
+        Stalled = "stalled",
+        /// The source no longer has the topic.
+        Deleted = "deleted",
+        Setting = "setting",
+        Group = "group",
+        Access = "access",
+        Schema = "schema",
+        /// The source has received records since the promotion.
+        SourceGrew = "source-grew",
+    }
+
     /// The protocol of a listener or a connection.
     pub enum Protocol {
         Kafka = "kafka",

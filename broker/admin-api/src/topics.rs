@@ -23,6 +23,9 @@ pub struct ListedTopic {
     pub partitions: u32,
     pub replicas: u16,
     pub health: TopicHealth,
+    /// Whether the topic is a read-only mirror of a topic in another cluster.
+    #[serde(default)]
+    pub mirror: bool,
 }
 
 /// The sizes and rates of the topics that the user may describe.
@@ -60,6 +63,9 @@ pub struct Topic {
     pub topic_id: String,
     /// Whether the topic is being restored from a backup, so that clients cannot use it yet.
     pub restoring: bool,
+    /// Whether the topic is a read-only mirror of a topic in another cluster.
+    #[serde(default)]
+    pub mirror: bool,
     pub configs: BTreeMap<String, String>,
     /// A note for each setting that does not take effect as written.
     pub warnings: BTreeMap<String, String>,

@@ -52,6 +52,7 @@ assets! {
     "/console/backups.js" = "backups.js" as SCRIPT;
     "/console/topics.js" = "topics.js" as SCRIPT;
     "/console/topic.js" = "topic.js" as SCRIPT;
+    "/console/mirrors.js" = "mirrors.js" as SCRIPT;
     "/console/messages.js" = "messages.js" as SCRIPT;
     "/console/scan.js" = "scan.js" as SCRIPT;
     "/console/record.js" = "record.js" as SCRIPT;

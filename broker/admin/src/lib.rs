@@ -40,6 +40,7 @@ mod log_level;
 mod logins;
 mod maintenance;
 mod metrics;
+mod mirrors;
 mod missing;
 mod moves;
 mod open_connections;

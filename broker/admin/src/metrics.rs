@@ -17,6 +17,7 @@ mod documents;
 mod groups;
 mod health;
 mod host;
+mod mirrors;
 mod registry;
 mod requests;
 mod security;
@@ -108,6 +109,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
         cluster::write(&mut text, view);
         bucket::write(&mut text, &known, view);
         let kept = Arc::new(kept_topics(&view.image));
+        mirrors::write(&mut text, client, &kept, &view.image);
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
         topics::write(&mut text, client, &kept, &remember(&admin.snapshot_cache.topics, &responses));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{ClusterKey, ClusterSettings, MetadataImage, TopicConfig};
-use ouzel_client::{Admin, ClientError, PartitionDescription, SourceValue};
+use ouzel_client::{Admin, ClientError, PartitionDescription, SourceValue, TopicState};
 use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::units::{counted, human_bytes};
 use tokio::time::{Instant, timeout_at};
@@ -175,12 +175,20 @@ impl Check<'_> {
             Ok(Err(error)) => return Err(error.into()),
             Err(unknown) => return Err(unknown),
         };
-        let causes = self.causes(&settings).unwrap_or_default();
+        let mut causes = self.causes(&settings).unwrap_or_default();
         if causes.is_empty() {
             return Ok(None);
         }
 
         let described = self.in_time(self.admin.describe_topic(topic)).await??;
+        // Retention is paused on a mirror, while compaction and tiering continue.
+        if described.state == TopicState::Mirror {
+            causes.retain(|cause| !matches!(cause, Cause::Age { .. } | Cause::Size { .. }));
+            if causes.is_empty() {
+                return Ok(None);
+            }
+        }
+
         let is_offline = |partition: &PartitionDescription| partition.leader.is_none() || partition.state == "offline";
         if described.is_restoring() || described.partitions.iter().any(is_offline) {
             return Err(Unknown::Unavailable);

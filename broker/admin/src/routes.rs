@@ -17,8 +17,8 @@ use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, counters,
     group_settings, group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics,
-    moves, openapi, quotas, records, redrive, registry, security, session, topics, traffic, transactions, usage,
-    verifications,
+    mirrors, moves, openapi, quotas, records, redrive, registry, security, session, topics, traffic, transactions,
+    usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -92,6 +92,7 @@ fn api() -> Routes {
         .add(POST, "/topics/{topic}/records", Topic(Write), changes::produce)
         .add(DELETE, "/topics/{topic}/records", Topic(Delete), changes::empty)
         .add(GET, "/topics/{topic}/partitions/{partition}/records", Topic(Read), records::list)
+        .add(GET, "/mirrors", Filtered, mirrors::list)
         .add(GET, "/groups/{group}", Group(Describe), groups::describe)
         .add(GET, "/groups/{group}/history", Group(Describe), lag_history::of_group)
         .add(GET, "/groups/{group}/settings", Group(DescribeConfigs), group_settings::list)

@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Uri};
 use ouzel_admin_api as api;
 use ouzel_broker::admin::{LogQuery, LogSource};
 use ouzel_broker_core::{ConfigOrigin, MetadataImage, Topic};
-use ouzel_protocol::native::TopicHealth;
+use ouzel_protocol::native::{TopicHealth, TopicState};
 
 use super::gate::HttpClient;
 use super::responses::{HandlerResult, HttpError, Json, PathParams, age_ms};
@@ -26,6 +26,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
         partitions: topic.partitions,
         replicas: topic.replicas,
         health: topic.state().into(),
+        mirror: topic.topic_state == TopicState::Mirror,
     };
     let topics: Vec<_> = health.topics.iter().take(ADMIN_ROW_COUNT_MAX).map(row).collect();
     let left_out = health.topics.len() - topics.len();
@@ -98,6 +99,7 @@ pub(super) async fn describe(
         topic: name,
         topic_id,
         restoring: topic.is_restoring(),
+        mirror: topic.is_mirror(),
         configs,
         warnings,
         partitions: partitions.collect(),

@@ -30,6 +30,8 @@ pub enum MetadataError {
     SchemasTopicNeeded,
     #[error("cannot restore the topic: {detail}")]
     InvalidRestore { detail: &'static str },
+    #[error("cannot change the mirroring of topic {topic}: {detail}")]
+    InvalidMirror { topic: String, detail: &'static str },
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
     InvalidPartitions { got: u32, min: u32, max: u32 },
     #[error(

@@ -61,6 +61,10 @@ pub const DELETED_TOPIC_COUNT_MAX: usize = 2_048;
 pub const DELETED_PARTITION_COUNT_MAX: usize = 32_768;
 /// Largest number of final offsets in one command or record.
 pub const FINAL_OFFSET_COUNT_MAX: usize = 4_096;
+/// The most problems of one kind whose texts are stored in a mirror's report.
+pub const MIRROR_PROBLEM_COUNT_MAX: usize = 16;
+/// The total size of the texts in the reports of all mirrors, beyond which further problems only get a short one.
+pub const MIRROR_TEXT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Replica sets for each shard of the cluster at which no further manual assignment gets a set of its own.
 pub const SHARD_SET_COUNT_MAX: usize = 64;
 /// Largest number of settings in one command or record.

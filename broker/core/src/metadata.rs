@@ -25,6 +25,8 @@ mod footprint;
 mod index;
 pub mod internal;
 mod level;
+mod mirror_problems;
+mod mirrors;
 mod moves;
 mod node_overrides;
 mod node_registry;
@@ -50,6 +52,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::{MirrorReport, MirrorState};
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, PartitionIndex,
     ProducerId, SetId, ShardIndex, TopicId,
@@ -114,6 +117,8 @@ pub struct MetadataImage {
     index: Index,
     moves: Moves,
     tiers: RedBlackTreeMapSync<PartitionId, Tier>,
+    /// The latest report of each mirror, unless that is empty.
+    mirror_reports: RedBlackTreeMapSync<TopicId, MirrorReport>,
     bucket_owner: Option<OwnerId>,
     predecessors: Arc<[ClusterId]>,
     /// Number of partitions by leader and shard.
@@ -156,6 +161,8 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
     /// `None` unless a restore from a backup has created the topic.
     pub restore: Option<Arc<Restore>>,
+    /// `None` unless the topic is a mirror, or was promoted from one.
+    pub mirror: Option<Arc<MirrorState>>,
 }
 
 /// One partition of a topic. A replicated one has no leader here, and shard 0: its replica set elects the leader, and
@@ -408,6 +415,8 @@ impl MetadataImage {
         }
         assert!(self.moves().all(|(id, moving)| self.is_possible(id, moving)), "moves fit their partitions");
         assert!(self.tiers().all(|(id, tier)| ids.contains(&id) && tier.is_valid()), "tiers fit their partitions");
+        let has_state = |topic_id| self.topic(topic_id).is_some_and(|topic| topic.mirror.is_some());
+        assert!(self.mirror_reports.keys().copied().all(has_state), "only mirrors have reports");
         let mut shares = Shares::default();
         self.topics.values().for_each(|topic| shares.add(&topic.holder, topic.share()));
         self.groups.values().for_each(|group| shares.add(&group.holder, group.share()));

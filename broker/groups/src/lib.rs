@@ -38,7 +38,9 @@ pub use consumer::{
     HeartbeatCaller, HeartbeatOutcome, LEFT_EPOCH, MemberState, Migration, ResolvedPattern, StoredConsumerGroup,
     Subscription,
 };
-pub use coordinator::{Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, SnapshotCursor};
+pub use coordinator::{
+    Group, GroupCoordinator, GroupDescription, GroupKind, GroupListing, MirrorGroupError, SnapshotCursor, is_fenced,
+};
 pub use effects::{
     Effects, JoinOutcome, JoinRefusal, JoinedMember, LeftMember, PartitionOutcome, Response, SyncOutcome, TopicOutcomes,
 };
@@ -56,7 +58,7 @@ pub use request::{
 pub use room::{Footprint, MemoryHeadroom};
 pub use share::{
     Page, ShareCaller, ShareGroup, ShareGroupDescription, ShareMemberDescription, ShareRecord, ShareStarts,
-    ShareSubscription, StoredProgress, TicketError,
+    ShareSubscription, ShareTopic, StoredProgress, TicketError,
 };
 pub use subscription_pattern::{PatternMatcher, PatternMatches, SubscriptionPattern};
 pub use topics::{TopicView, Topics};

@@ -33,7 +33,7 @@ struct TopicOffsets {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     partition: PartitionIndex,
-    /// [`LeaderEpoch::NONE`] if unknown.
+    /// [`LeaderEpoch::NONE`] if unknown, or [`COPIED_EPOCH`].
     leader_epoch: LeaderEpoch,
     offset: i64,
     committed_at: WallMs,
@@ -41,6 +41,9 @@ struct Entry {
 }
 
 const _: () = assert!(size_of::<Entry>() == 32, "a committed offset stays small");
+
+/// Marks an offset that a mirror's copier wrote. No client can commit this epoch, because it is negative on the wire.
+const COPIED_EPOCH: LeaderEpoch = LeaderEpoch(u32::MAX - 1);
 
 /// Memory of one commit and of one topic, with the spare capacity that [`insert_tightly`] and [`trim`] leave.
 const ENTRY_BYTES: usize = size_of::<Entry>() * 3 / 2;
@@ -147,11 +150,12 @@ impl TopicOffsets {
         let rare = entry.rare.as_deref();
         CommittedOffset {
             offset: entry.offset,
-            leader_epoch: Some(entry.leader_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE),
+            leader_epoch: Some(entry.leader_epoch).filter(|epoch| ![LeaderEpoch::NONE, COPIED_EPOCH].contains(epoch)),
             metadata: rare.map(|rare| rare.metadata.clone()).unwrap_or_default(),
             committed_at: entry.committed_at,
             expires_at: rare.and_then(|rare| rare.expires_at),
             topic_id: self.topic_of(entry),
+            is_copied: entry.leader_epoch == COPIED_EPOCH,
         }
     }
 
@@ -311,7 +315,11 @@ impl GroupOffsets {
         let rare = RareFields { metadata: commit.metadata, expires_at: commit.expires_at, other_topic: None };
         let entry = Entry {
             partition,
-            leader_epoch: commit.leader_epoch.unwrap_or(LeaderEpoch::NONE),
+            leader_epoch: if commit.is_copied {
+                COPIED_EPOCH
+            } else {
+                commit.leader_epoch.unwrap_or(LeaderEpoch::NONE)
+            },
             offset: commit.offset,
             committed_at: commit.committed_at,
             rare: rare.boxed(),

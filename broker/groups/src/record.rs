@@ -59,6 +59,8 @@ pub struct CommittedOffset {
     /// Id of the topic at the commit, if it was known. A topic that is created again under the same name has another
     /// id.
     pub topic_id: Option<TopicId>,
+    /// Whether a mirror's copier wrote the offset, and may therefore replace it. Such an offset has no leader epoch.
+    pub is_copied: bool,
 }
 
 impl CommittedOffset {

@@ -11,6 +11,7 @@ mod assignment;
 mod describe;
 mod heartbeat;
 mod loading;
+mod mirroring;
 mod offsets;
 mod pages;
 mod progress;
@@ -25,14 +26,14 @@ use std::sync::Arc;
 use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_broker_core::heap_bytes;
 use ouzel_protocol::share::StoredShare;
-use ouzel_protocol::{MetadataVersion, PartitionIndex};
+use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 
 pub use describe::{ShareGroupDescription, ShareMemberDescription};
 pub use heartbeat::ShareCaller;
 pub use offsets::ShareStarts;
 pub use pages::Page;
 pub use progress::StoredProgress;
-pub use record::ShareRecord;
+pub use record::{ShareRecord, ShareTopic};
 pub use subscription::ShareSubscription;
 use table::ShareTable;
 pub use tickets::TicketError;
@@ -122,7 +123,7 @@ impl ShareGroup {
 
     /// Returns the partitions that [`Self::partitions`] lists.
     pub fn positions(&self, topics: &dyn Topics) -> impl Iterator<Item = TopicPartition> {
-        let all = self.table.topics().flat_map(move |(topic_id, first_count)| {
+        let all = self.table.topics().flat_map(move |(topic_id, ShareTopic { first_count, .. })| {
             let topic = topics.name(topic_id).and_then(|name| topics.find(name));
             let count = topic.map_or(0, |topic| topic.partition_count);
             let added = first_count.min(count)..count;
@@ -188,6 +189,13 @@ impl ShareGroup {
     fn bump(&mut self, effects: &mut Effects) {
         // The epoch 0 stands for a join.
         self.commit(ShareRecord::Group(Some(self.epoch.next().max(Generation(1)))), effects);
+    }
+
+    /// Writes the record of a topic, unless it is unchanged.
+    fn commit_topic(&mut self, topic_id: TopicId, topic: ShareTopic, effects: &mut Effects) {
+        if self.table.topic(topic_id) != Some(topic) {
+            self.commit(ShareRecord::Topic(topic_id, Some(topic)), effects);
+        }
     }
 
     /// Replaces or removes the main record of a partition, and then removes the pages that no longer belong to it.

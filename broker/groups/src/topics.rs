@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ouzel_protocol::native::OffsetGap;
+use ouzel_protocol::native::{MirrorState, OffsetGap};
 use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 
 use ouzel_broker_core::{GroupRules, GroupSettings, MetadataImage};
@@ -32,6 +32,11 @@ pub trait Topics: fmt::Debug {
 
     /// Returns the name and the number of partitions of a topic, if it is being restored.
     fn restoring(&self, _topic_id: TopicId) -> Option<(&str, u32)> {
+        None
+    }
+
+    /// Returns the state of a topic that is a mirror, which a promoted topic no longer is.
+    fn mirror(&self, _topic_id: TopicId) -> Option<&MirrorState> {
         None
     }
 
@@ -67,6 +72,10 @@ impl Topics for MetadataImage {
     fn restoring(&self, topic_id: TopicId) -> Option<(&str, u32)> {
         let topic = self.topic(topic_id).filter(|topic| topic.is_restoring())?;
         Some((&topic.name, topic.partitions.len() as u32))
+    }
+
+    fn mirror(&self, topic_id: TopicId) -> Option<&MirrorState> {
+        self.topic(topic_id).filter(|topic| topic.is_mirror())?.mirror.as_deref()
     }
 
     fn gaps(&self, topic_id: TopicId, partition: PartitionIndex) -> &[OffsetGap] {

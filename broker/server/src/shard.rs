@@ -5,6 +5,7 @@ pub(crate) mod bucket;
 pub(crate) mod calls;
 pub(crate) mod client_rack;
 pub(crate) mod config_warnings;
+pub(crate) mod confirmations;
 pub(crate) mod connection_limits;
 pub(crate) mod connection_memory;
 pub(crate) mod controller;

@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("package"), only_if(lamb
 INSTALLED = [
     "/usr/bin/ouzel",
     "/etc/ouzel/ouzel.toml",
+    "/usr/lib/systemd/system/ouzel-mirror@.service",
     "/usr/lib/sysusers.d/ouzel.conf",
     "/usr/lib/tmpfiles.d/ouzel.conf",
     "/usr/share/bash-completion/completions/ouzel",
@@ -112,7 +113,8 @@ def service(testbed):
     shutil.rmtree("/var/lib/ouzel", ignore_errors=True)
     if not had_user:
         for program in ("userdel", "groupdel"):
-            execute(program, "ouzel", status=None)
+            for user in ("ouzel", "ouzel-mirror"):
+                execute(program, user, status=None)
 
 
 def test_the_package_is_installed_upgraded_removed_and_purged_and_keeps_the_records(binary, debs, service):

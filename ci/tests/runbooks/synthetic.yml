@@ -89,3 +89,37 @@ tests:
             exp_annotations:
               summary: The group billing is falling behind
               description: It is 38k records behind, and the lag has grown for 15 minutes.
+  # The problems of a mirror need a second cluster, which this suite does not have.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_mirror_problems{instance="a", topic="orders", kind="diverged"}', values: 1x10 }
+      - { series: 'ouzel_mirror_problems{instance="b", topic="orders", kind="diverged"}', values: 1x10 }
+      - { series: 'ouzel_mirror_problems{instance="a", topic="orders", kind="access"}', values: 1x10 }
+      - { series: 'ouzel_mirror_problems{instance="a", topic="clicks", kind="lost"}', values: 2x10 }
+      - { series: 'ouzel_mirror_report_age_seconds{instance="a", topic="orders"}', values: 10+60x10 }
+      - { series: 'ouzel_mirror_report_age_seconds{instance="a", topic="clicks"}', values: 10+60x10 }
+      - { series: 'ouzel_mirror_report_age_seconds{instance="b", topic="clicks"}', values: 10x10 }
+    alert_rule_test:
+      - { alertname: OuzelMirrorBlocked, eval_time: 4m }
+      - alertname: OuzelMirrorBlocked
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { topic: orders, kind: diverged, severity: warning }
+            exp_annotations:
+              summary: The mirror orders has a problem of kind diverged, which blocks its promotion
+              description: Run `ouzel mirror status` for details. See "Mirrors" in docs/guides/monitoring.md.
+      - alertname: OuzelMirrorLostRecords
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { topic: clicks, severity: critical }
+            exp_annotations:
+              summary: The source of the mirror clicks deleted records before they were copied
+              description: Run `ouzel mirror status` for details. See "Mirrors" in docs/guides/monitoring.md.
+      - { alertname: OuzelMirrorCopierSilent, eval_time: 4m }
+      - alertname: OuzelMirrorCopierSilent
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { topic: orders, severity: critical }
+            exp_annotations:
+              summary: No copier has reported on the mirror orders for five minutes
+              description: The mirror is probably falling behind. See "Mirrors" in docs/guides/monitoring.md.

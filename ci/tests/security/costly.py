@@ -595,6 +595,11 @@ def native_import(scope):
     yield "the most batches", head + b"".join(struct.pack(">q", offset) + batch[8:] for offset in range(count)), 1
 
 
+def native_import_many(scope):
+    one = struct.pack("<I", 36) + native_id(scope.topic_ids["native"]) + struct.pack("<IQQ", 0, 0, 0)
+    yield "the most imports", struct.pack("<I", 1024) + one * 1024, 1
+
+
 def native_fetch(scope):
     count, rows = native_rows(scope, struct.pack("<QI", 0, 1 << 20))
     head = struct.pack("<IIII", 0, 1, 1 << 30, count)
@@ -629,4 +634,8 @@ NATIVE = {
         ("pipelined", native_id(scope.topic_ids["native"]) + native_text("nobody") + bytes(10), 100)
     ],
     "FinishRestore": lambda scope: [("pipelined", native_id(scope.topic_ids["native"]) + bytes(4), 100)],
+    "DescribeMirrors": lambda _: [("pipelined", b"", 100)],
+    "AlterMirrors": lambda _: [("pipelined", b"\4" + bytes(4), 100)],
+    "MirrorGroup": lambda _: [("pipelined", native_text("nobody") + bytes(6), 100)],
+    "ImportMany": native_import_many,
 }

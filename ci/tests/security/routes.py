@@ -65,6 +65,7 @@ ROUTES = [
             ("GET", "/session"),
             ("POST", "/session"),
             ("GET", "/transactions"),
+            ("GET", "/mirrors"),
             ("GET", "/openapi.json"),
         ]
     ),

@@ -47,7 +47,7 @@ pub enum Api {
     Health = 22,
     /// Finds or deletes the groups and transactional ids of one holder.
     Purge = 23,
-    /// Appends batches at their own offsets, to restore a topic.
+    /// Appends batches at their own offsets, to restore or mirror a topic.
     Import = 24,
     /// Creates a topic that stays hidden while it is being restored.
     BeginRestore = 25,
@@ -55,6 +55,14 @@ pub enum Api {
     RestoreGroup = 26,
     /// Makes such a topic visible.
     FinishRestore = 27,
+    /// Returns the state and the latest report of each mirror.
+    DescribeMirrors = 28,
+    /// Creates, adopts or promotes mirrors, or stores their reports.
+    AlterMirrors = 29,
+    /// Copies a group's positions in mirrors.
+    MirrorGroup = 30,
+    /// Carries imports for several partitions.
+    ImportMany = 31,
 }
 
 impl Api {

@@ -77,6 +77,8 @@ pub enum TopicState {
     Active,
     /// The topic is being restored from a backup, and is hidden from clients until that finishes.
     Restoring,
+    /// The topic follows a topic in another cluster, so clients can read it but not write to it.
+    Mirror,
     /// A state that was added in a later version, with its number on the wire.
     Unknown(u8),
 }
@@ -89,6 +91,7 @@ impl Field for TopicState {
         Ok(match reader.read::<u8>(what)? {
             0 => Self::Active,
             1 => Self::Restoring,
+            2 => Self::Mirror,
             number => Self::Unknown(number),
         })
     }
@@ -97,6 +100,7 @@ impl Field for TopicState {
         out.push(match *self {
             Self::Active => 0,
             Self::Restoring => 1,
+            Self::Mirror => 2,
             Self::Unknown(number) => number,
         });
     }
@@ -173,12 +177,13 @@ mod tests {
     fn a_topic_state_from_a_later_version_is_unknown_and_hides_no_problem() {
         check_golden_field(&TopicState::Active, "00");
         check_golden_field(&TopicState::Restoring, "01");
+        check_golden_field(&TopicState::Mirror, "02");
         check_golden_field(&TopicState::Unknown(255), "ff");
 
         let topic = TopicHealth {
             name: "t".into(),
             topic_id: TopicId(4),
-            topic_state: TopicState::Unknown(2),
+            topic_state: TopicState::Unknown(7),
             replicas: 3,
             partitions: 1,
             leaderless: 0,
@@ -186,7 +191,7 @@ mod tests {
             differing: 0,
             under_replicated: 0,
         };
-        let golden = "0100 74 04000000000000000000000000000000 02 0300 01000000 00000000 00000000 00000000 00000000";
+        let golden = "0100 74 04000000000000000000000000000000 07 0300 01000000 00000000 00000000 00000000 00000000";
         check_golden_field(&topic, golden);
         assert_eq!(topic.state(), "unknown");
         assert_eq!(TopicHealth { under_replicated: 1, ..topic }.state(), "under-replicated");

@@ -18,6 +18,8 @@ pub const FEATURE_LOGIN_REQUIRED: u64 = 2;
 pub const FEATURE_TRANSACTIONS: u64 = 4;
 /// Feature bit 3: the description of a topic may end with its tiers.
 pub const FEATURE_TIERS: u64 = 8;
+/// Set by a broker that knows the requests for mirrors. An older one would close the connection on them.
+pub const FEATURE_MIRRORS: u64 = 16;
 
 structures! {
     /// The client, and the protocol versions that it speaks. [`HELLO_MAGIC`] precedes the fields, so that any other

@@ -1,4 +1,4 @@
-//! Import: appends batches at the offsets that they name, which is how a topic is restored from a backup.
+//! Import: appends batches at the offsets that they name, which is how a topic is restored or mirrored.
 
 use bytes::Bytes;
 
@@ -6,17 +6,21 @@ use super::field::Field;
 use super::reader::Reader;
 use super::table::structures;
 use crate::batch::{BatchError, BatchHeader, CRC_COVERS_FROM, Magic, check_batch};
+use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::kafka::DecodeError;
 use crate::limits::BATCH_RECORDS_MAX;
 use crate::records::{DecodeLimits, native};
 use crate::transaction::Marker;
 
-/// Batches for one partition of a topic that is being restored. They are only appended if the log ends exactly where
-/// the request says, so of several requests for the same offset, at most one succeeds.
+/// The most imports in one [`ImportManyRequest`].
+pub const IMPORT_COUNT_MAX: usize = 1024;
+
+/// Batches for one partition of a mirror, or of a topic that is being restored. They are only appended if the log ends
+/// exactly where the request says, so of several requests for the same offset, at most one succeeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportRequest {
-    /// The topic, which must be in the middle of a restore.
+    /// The topic, which must be a mirror or in the middle of a restore.
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
@@ -29,6 +33,13 @@ pub struct ImportRequest {
     pub batches: Bytes,
 }
 
+/// Imports that run concurrently, so that they share commits. Each is encoded as a `u32` length and an ordinary body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImportManyRequest {
+    /// At most [`IMPORT_COUNT_MAX`] imports.
+    pub imports: Vec<ImportRequest>,
+}
+
 structures! {
     /// The outcome of an import.
     #[derive(Copy)]
@@ -39,9 +50,27 @@ structures! {
         /// The durable end of the log, according to a confirmed leader. It may lie within a gap.
         log_end: Offset;
     }
+
+    /// The outcomes of several imports, in the order of the request.
+    ImportManyResponse = "import many response" {
+        results: Vec<ImportResult>;
+    }
+
+    /// The outcome of one import among several.
+    ImportResult, list IMPORT_COUNT_MAX {
+        error: ErrorCode;
+        message: String, cut TEXT_BYTES_MAX;
+        /// `None` if there is an error.
+        response: Option<ImportResponse>;
+    }
 }
 
 impl ImportRequest {
+    /// Returns the size of the encoded body.
+    pub fn body_bytes(&self) -> usize {
+        TopicId::BYTES_MIN + PartitionIndex::BYTES_MIN + 2 * Offset::BYTES_MIN + self.batches.len()
+    }
+
     /// Appends the body to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.topic_id.write(out);
@@ -64,6 +93,38 @@ impl ImportRequest {
             log_start: reader.read("log start")?,
             batches: body.slice(reader.location().1..),
         })
+    }
+}
+
+impl ImportManyRequest {
+    /// Appends the body to `out`.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.reserve(usize::BYTES_MIN + self.imports.iter().map(Self::entry_bytes).sum::<usize>());
+        self.imports.len().write(out);
+        for import in &self.imports {
+            import.body_bytes().write(out);
+            import.encode(out);
+        }
+    }
+
+    /// Reads a body. The batches are slices of it, and are not checked.
+    ///
+    /// # Errors
+    /// The body is malformed, or has too many imports.
+    pub fn decode(body: &Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new("import many request", body);
+        let mut imports = Vec::new();
+        for _ in 0..reader.count("imports", usize::BYTES_MIN, IMPORT_COUNT_MAX)? {
+            let length = reader.read("length")?;
+            imports.push(ImportRequest::decode(&body.slice_ref(reader.take("import", length)?))?);
+        }
+        reader.finish()?;
+        Ok(Self { imports })
+    }
+
+    /// Returns the number of bytes that an import adds to the body.
+    pub fn entry_bytes(import: &ImportRequest) -> usize {
+        usize::BYTES_MIN + import.body_bytes()
     }
 }
 
@@ -97,7 +158,7 @@ pub fn check_imported(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::native::testing::hex;
+    use crate::native::testing::{check_golden, hex};
 
     #[test]
     fn import_has_its_golden_bytes() {
@@ -118,5 +179,28 @@ mod tests {
         let body = Bytes::from(body);
         assert_eq!(ImportRequest::decode(&body), Ok(request));
         assert!((0..body.len() - 1).all(|cut| ImportRequest::decode(&body.slice(..cut)).is_err()));
+    }
+
+    #[test]
+    fn several_imports_have_their_golden_bytes() {
+        let import = ImportRequest {
+            topic_id: TopicId(1),
+            partition: PartitionIndex(2),
+            previous_end: Offset(3),
+            log_start: Offset(4),
+            batches: Bytes::from_static(&[0xab]),
+        };
+        let entry = "25000000 01000000000000000000000000000000 02000000 0300000000000000 0400000000000000 ab";
+        let request = ImportManyRequest { imports: vec![import; 2] };
+        let decode = |body: &[u8]| ImportManyRequest::decode(&Bytes::copy_from_slice(body));
+        check_golden(&request, &format!("02000000 {entry} {entry}"), ImportManyRequest::encode, decode);
+
+        let appended = Some(ImportResponse { is_appended: true, log_end: Offset(5) });
+        let results = vec![
+            ImportResult { error: ErrorCode::None, message: String::new(), response: appended },
+            ImportResult { error: ErrorCode::NotLeader, message: "m".into(), response: None },
+        ];
+        let golden = "02000000 0000 0000 01 01 0500000000000000 0600 0100 6d 00";
+        check_golden(&ImportManyResponse { results }, golden, ImportManyResponse::encode, ImportManyResponse::decode);
     }
 }

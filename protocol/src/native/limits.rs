@@ -8,6 +8,8 @@
 pub const STRING_BYTES_MAX: usize = u16::MAX as usize;
 /// Longest text for people, in bytes. The sender cuts a longer one at a character boundary.
 pub const TEXT_BYTES_MAX: usize = 4096;
+/// Longest text of a mirror's problem, in bytes. It is short because the metadata stores it.
+pub const MIRROR_PROBLEM_BYTES_MAX: usize = 400;
 /// Topics named in one request or response.
 pub const TOPICS_MAX: usize = 262_144;
 /// Partitions named in one request, one response, or one topic of a metadata response.

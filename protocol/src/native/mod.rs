@@ -24,6 +24,7 @@ mod hello;
 mod import;
 pub mod limits;
 mod metadata;
+mod mirror;
 mod produce;
 mod purge;
 pub(crate) mod reader;
@@ -49,11 +50,19 @@ pub use frame::{
 };
 pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth, TopicState};
 pub use hello::{
-    FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest,
-    HelloResponse,
+    FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_MIRRORS, FEATURE_TIERS, FEATURE_TRANSACTIONS, HELLO_MAGIC,
+    HelloRequest, HelloResponse,
 };
-pub use import::{ImportRequest, ImportResponse, check_imported};
+pub use import::{
+    IMPORT_COUNT_MAX, ImportManyRequest, ImportManyResponse, ImportRequest, ImportResponse, ImportResult,
+    check_imported,
+};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
+pub use mirror::{
+    AlterMirrorsRequest, DescribeMirrorsResponse, MIRROR_TOPIC_COUNT_MAX, MirrorChange, MirrorDescription,
+    MirrorGroupOutcome, MirrorGroupRequest, MirrorGroupResponse, MirrorPhase, MirrorProblem, MirrorProblemKind,
+    MirrorReport, MirrorSource, MirrorState, MirroredTopic,
+};
 pub use produce::{
     ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,
 };

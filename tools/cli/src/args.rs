@@ -19,6 +19,7 @@ use crate::commands::inspect::InspectArgs;
 use crate::commands::kubernetes::KubernetesCommand;
 use crate::commands::man::ManArgs;
 use crate::commands::migration::MigrationCommand;
+use crate::commands::mirror::args::MirrorCommand;
 use crate::commands::produce::args::ProduceArgs;
 use crate::commands::profile::ProfileCommand;
 use crate::commands::queue::args::QueueCommand;
@@ -148,6 +149,9 @@ pub(crate) enum Command {
     Security(SecurityCommand),
     /// Check whether a node is ready, for use in health probes
     Health(HealthArgs),
+    /// Follow another cluster at the same offsets, to move from Kafka or to keep a standby
+    #[command(after_help = "Example:\n  ouzel mirror run --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
+    Mirror(BrokerCommand<MirrorCommand>),
     /// Check that it is safe to cut over from a Kafka cluster
     #[command(after_help = "Example:\n  ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
     Migration(BrokerCommand<MigrationCommand>),

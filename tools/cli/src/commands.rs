@@ -16,6 +16,7 @@ pub(crate) mod kafka_tool;
 pub(crate) mod kubernetes;
 pub(crate) mod man;
 pub(crate) mod migration;
+pub(crate) mod mirror;
 pub(crate) mod produce;
 pub(crate) mod profile;
 pub(crate) mod queue;

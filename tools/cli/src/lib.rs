@@ -53,7 +53,8 @@ use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::debug::args::DebugCommand;
 use crate::commands::{
     acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, kubernetes,
-    man, migration, produce, queue, quota, schema, security, serve, token, top, topic, transaction, user, version,
+    man, migration, mirror, produce, queue, quota, schema, security, serve, token, top, topic, transaction, user,
+    version,
 };
 use crate::logging::LogFormat;
 
@@ -128,6 +129,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Security(command) => security::run(&command, cli.global.json),
         Command::Health(args) => health::run(&args, cli.global.json),
         Command::Migration(asking) => migration::run(&asking.command, &asking.broker, cli.global.json),
+        Command::Mirror(asking) => mirror::run(&asking.command, &asking.broker, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(args) => bench::run(args, cli.global.json),
         Command::Backup(command) => backup::run(&command, cli.global.json),

@@ -11,7 +11,7 @@ use crate::commands::kafka_tool::{self, Tool};
 
 /// Paths with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
-const SOURCES: [&str; 16] = [
+const SOURCES: [&str; 17] = [
     "README.md",
     "docs",
     "tools/cli/src",
@@ -27,6 +27,7 @@ const SOURCES: [&str; 16] = [
     "bench/src",
     "broker/admin-api/src",
     "tools/migration/src",
+    "tools/mirror/src",
     "tools/toolkit/src",
 ];
 const HISTORY: &str = "docs/decisions";

@@ -84,8 +84,12 @@ fn every_target_of_kafkas_protocol_has_a_seed_of_each_version() {
 fn every_api_of_the_native_protocol_has_targets_for_its_request_and_its_response() {
     // The body of a Control request is one of Kafka's.
     for api in Api::ALL.iter().filter(|api| **api != Api::Control) {
-        // The response to FinishRestore has no body.
-        let directions: &[_] = if *api == Api::FinishRestore { &["request"] } else { &["request", "response"] };
+        // Some messages have no body.
+        let directions: &[_] = match api {
+            Api::FinishRestore | Api::AlterMirrors => &["request"],
+            Api::DescribeMirrors => &["response"],
+            _ => &["request", "response"],
+        };
         for direction in directions {
             let name = format!("{}-{direction}", words(&format!("{api:?}")));
             assert!(find(&name).is_some(), "there is no target {name}");

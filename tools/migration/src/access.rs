@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ouzel_protocol::access::{AclBinding, AclBindingFilter, Permission, ScramMechanism, USER_PREFIX};
+use ouzel_protocol::access::{AclBinding, AclBindingFilter, Permission, QuotaEntity, ScramMechanism, USER_PREFIX};
 use ouzel_protocol::kafka::{
     AclCreation, AclFilter, ApiKey, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
@@ -18,7 +18,43 @@ use crate::side::Side;
 use crate::visibility;
 
 /// The ACLs of a cluster; `None` if the cluster has no access control.
-pub(crate) type Acls = Option<BTreeSet<AclBinding>>;
+pub type Acls = Option<BTreeSet<AclBinding>>;
+
+/// A user who has a password.
+#[derive(Debug)]
+pub struct ScramUser {
+    /// The name, without the `User:` prefix.
+    pub name: String,
+    /// The mechanisms that the user has a password for.
+    pub mechanisms: Vec<ScramMechanism>,
+}
+
+/// The quotas of one user, client id or address, as the cluster has sent them.
+#[derive(Debug)]
+pub struct EntityQuotas {
+    /// The type and name of each part of the entity. A part without a name is the default for its type.
+    pub entity: Vec<(String, Option<String>)>,
+    /// The key and value of each quota.
+    pub values: Vec<(String, f64)>,
+}
+
+impl EntityQuotas {
+    /// Returns the user that the entity names, if any.
+    #[must_use]
+    pub fn user(&self) -> Option<&str> {
+        self.entity.iter().find(|(kind, _)| kind == QuotaEntity::USER)?.1.as_deref()
+    }
+
+    /// Describes the entity for a message.
+    #[must_use]
+    pub fn entity_name(&self) -> String {
+        let parts = self.entity.iter().map(|(kind, name)| match name {
+            Some(name) => format!("{kind} {name}"),
+            None => format!("each {kind}"),
+        });
+        Vec::from_iter(parts.collect::<BTreeSet<_>>()).join(" and ")
+    }
+}
 
 /// Reports the ACLs, users and quotas that differ, and the topics that Kafka may hide.
 pub(crate) async fn compare(
@@ -34,8 +70,8 @@ pub(crate) async fn compare(
         compare_acls(kafka, ouzel, args, report);
     }
     let read = async |side: &mut Side| {
-        let users = side.retried(async |side| settled(users(side, args).await)).await?;
-        Ok::<_, CheckError>([users, side.retried(async |side| settled(quotas(side, args).await)).await?])
+        let users = side.retried(async |side| settled(user_lines(side, args).await)).await?;
+        Ok::<_, CheckError>([users, side.retried(async |side| settled(quota_lines(side, args).await)).await?])
     };
     let lines = read(kafka).await?.into_iter().zip(read(ouzel).await?);
     for (things, (kafka, ouzel)) in ["users", "quotas"].into_iter().zip(lines) {
@@ -87,7 +123,11 @@ fn compare_acls(kafka: Acls, ouzel: Acls, args: &CheckArgs, report: &mut Report)
     }
 }
 
-async fn acls(side: &mut Side) -> Result<Acls, RunError> {
+/// Reads all ACLs.
+///
+/// # Errors
+/// Fails if the cluster does not respond, refuses the request, or has an ACL of an unknown kind.
+pub async fn acls(side: &mut Side) -> Result<Acls, RunError> {
     let all = AclBindingFilter::default();
     let response = side.cluster.call(&DescribeAclsRequest::from(AclFilter::from(&all))).await?;
     let described: DescribeAclsResponse<'_> = response.decode()?;
@@ -113,39 +153,59 @@ async fn acls(side: &mut Side) -> Result<Acls, RunError> {
     Ok(Some(acls))
 }
 
-async fn users(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, RunError> {
+/// Reads the users who have a SCRAM password, except those that match one of the patterns in `skipped`.
+///
+/// # Errors
+/// Fails if the cluster does not respond, refuses the request, or uses an unknown mechanism.
+pub async fn users(side: &mut Side, skipped: &[String]) -> Result<Vec<ScramUser>, RunError> {
     // An empty list means all users, as null does. But with null, Kafka sends no response to a login without the right.
     let response = side.cluster.call(&DescribeUserScramCredentialsRequest::default()).await?;
     let described: DescribeUserScramCredentialsResponse<'_> = response.decode()?;
     RunError::check(ApiKey::DescribeUserScramCredentials, described.error_code, None)?;
-    let mut lines = BTreeSet::new();
-    for user in described.results.iter().filter(|user| !matches(&args.skipped_users, user.user)) {
+    let mut users = Vec::new();
+    for user in described.results.iter().filter(|user| !matches(skipped, user.user)) {
         RunError::check(ApiKey::DescribeUserScramCredentials, user.error_code, Some(user.user))?;
-        for credential in &user.credential_infos {
-            let mechanism = ScramMechanism::from_repr(credential.mechanism);
-            let mechanism = mechanism.ok_or_else(|| response.bad("a password for an unknown mechanism"))?;
-            lines.insert(format!("the user {} with {mechanism}", user.user));
-        }
+        let mechanisms: Option<Vec<_>> =
+            user.credential_infos.iter().map(|credential| ScramMechanism::from_repr(credential.mechanism)).collect();
+        let mechanisms = mechanisms.ok_or_else(|| response.bad("a password for an unknown mechanism"))?;
+        users.push(ScramUser { name: user.user.to_owned(), mechanisms });
+    }
+    Ok(users)
+}
+
+/// Reads all quotas, including those of kinds that ouzel does not know.
+///
+/// # Errors
+/// Fails if the cluster does not respond or refuses the request.
+pub async fn quotas(side: &mut Side) -> Result<Vec<EntityQuotas>, RunError> {
+    let response = side.cluster.call(&DescribeClientQuotasRequest::default()).await?;
+    let described: DescribeClientQuotasResponse<'_> = response.decode()?;
+    RunError::check(ApiKey::DescribeClientQuotas, described.error_code, None)?;
+    let mut quotas = Vec::new();
+    for entry in described.entries.iter().flatten() {
+        let entity = entry.entity.iter().map(|part| (part.entity_type.to_owned(), part.entity_name.map(str::to_owned)));
+        let values = entry.values.iter().map(|quota| (quota.key.to_owned(), quota.value.0));
+        quotas.push(EntityQuotas { entity: entity.collect(), values: values.collect() });
+    }
+    Ok(quotas)
+}
+
+async fn user_lines(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, RunError> {
+    let mut lines = BTreeSet::new();
+    for ScramUser { name, mechanisms } in users(side, &args.skipped_users).await? {
+        lines.extend(mechanisms.iter().map(|mechanism| format!("the user {name} with {mechanism}")));
     }
     Ok(lines)
 }
 
-async fn quotas(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, RunError> {
-    let response = side.cluster.call(&DescribeClientQuotasRequest::default()).await?;
-    let described: DescribeClientQuotasResponse<'_> = response.decode()?;
-    RunError::check(ApiKey::DescribeClientQuotas, described.error_code, None)?;
+async fn quota_lines(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, RunError> {
     let mut lines = BTreeSet::new();
-    for entry in described.entries.iter().flatten() {
-        let mut users = entry.entity.iter().filter(|part| part.entity_type == "user");
-        if users.any(|user| user.entity_name.is_some_and(|name| matches(&args.skipped_users, name))) {
+    for quotas in quotas(side).await? {
+        if quotas.user().is_some_and(|name| matches(&args.skipped_users, name)) {
             continue;
         }
-        let parts = entry.entity.iter().map(|part| match part.entity_name {
-            Some(name) => format!("{} {name}", part.entity_type),
-            None => format!("each {}", part.entity_type),
-        });
-        let entity = Vec::from_iter(parts.collect::<BTreeSet<_>>()).join(" and ");
-        lines.extend(entry.values.iter().map(|quota| format!("the quota {}={} of {entity}", quota.key, quota.value.0)));
+        let entity = quotas.entity_name();
+        lines.extend(quotas.values.iter().map(|(key, value)| format!("the quota {key}={value} of {entity}")));
     }
     Ok(lines)
 }

@@ -71,6 +71,7 @@ impl CheckArgs {
 }
 
 /// Returns whether one of the patterns selects the name.
-pub(crate) fn matches(patterns: &[String], name: &str) -> bool {
+#[must_use]
+pub fn matches(patterns: &[String], name: &str) -> bool {
     patterns.iter().any(|pattern| pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)))
 }

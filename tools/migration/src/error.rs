@@ -21,7 +21,7 @@ pub enum CheckError {
 }
 
 /// Words the failure of a request. The remedies in the error's own message are those of the load generator.
-pub(crate) fn worded(error: &RunError) -> String {
+pub fn worded(error: &RunError) -> String {
     match error {
         RunError::Opening(error @ ClientError::Connect { .. }) => error.to_string(),
         RunError::Opening(error) => {
@@ -37,7 +37,7 @@ pub(crate) fn worded(error: &RunError) -> String {
 }
 
 /// Separates the failures that make one finding from those that a retry may mend.
-pub(crate) fn settled<T>(result: Result<T, RunError>) -> Result<Result<T, String>, RunError> {
+pub fn settled<T>(result: Result<T, RunError>) -> Result<Result<T, String>, RunError> {
     match result {
         Err(error) if error.is_retriable() => Err(error),
         other => Ok(other.map_err(|error| worded(&error))),

@@ -18,17 +18,17 @@ use crate::topics::{OFFSETS_TOPIC, Place};
 const SHARE: &str = "share";
 
 /// The committed offsets of a group, or the reason why they cannot be read.
-pub(crate) type Positions = Result<BTreeMap<Place, Offset>, String>;
+pub type Positions = Result<BTreeMap<Place, Offset>, String>;
 
 /// A group as its coordinator lists it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Listing {
-    pub(crate) has_members: bool,
-    pub(crate) is_share_group: bool,
+pub struct Listing {
+    pub has_members: bool,
+    pub is_share_group: bool,
 }
 
 /// Asks every node for its groups.
-pub(crate) async fn list(side: &mut Side) -> Result<BTreeMap<String, Listing>, RunError> {
+pub async fn list(side: &mut Side) -> Result<BTreeMap<String, Listing>, RunError> {
     let mut groups = BTreeMap::new();
     for node in side.cluster.layout(None).await?.nodes.into_keys() {
         let response = side.call(node, &ListGroupsRequest::default()).await?;
@@ -68,16 +68,21 @@ async fn check_coordinators(side: &mut Side) -> Result<(), RunError> {
 }
 
 /// Asks the coordinator of a group for its committed offsets. An unknown group has none.
-pub(crate) async fn positions(side: &mut Side, group: &str) -> Result<Positions, RunError> {
+pub async fn positions(side: &mut Side, group: &str) -> Result<Positions, RunError> {
     settled(committed(side, group).await)
 }
 
-async fn committed(side: &mut Side, group: &str) -> Result<BTreeMap<Place, Offset>, RunError> {
+/// Returns the node that coordinates a group.
+pub async fn coordinator(side: &mut Side, group: &str) -> Result<NodeId, RunError> {
     let request = FindCoordinatorRequest { key: group, key_type: coordinator_type::GROUP, ..Default::default() };
     let response = side.cluster.call(&request).await?;
     let found: FindCoordinatorResponse<'_> = response.decode()?;
     RunError::check(ApiKey::FindCoordinator, found.error_code, None)?;
-    let coordinator = node_id(found.node_id).ok_or_else(|| response.bad("the coordinator is missing"))?;
+    node_id(found.node_id).ok_or_else(|| response.bad("the coordinator is missing"))
+}
+
+async fn committed(side: &mut Side, group: &str) -> Result<BTreeMap<Place, Offset>, RunError> {
+    let coordinator = coordinator(side, group).await?;
     let request = OffsetFetchRequest { group_id: group, topics: None, ..Default::default() };
     let response = side.call(coordinator, &request).await?;
     let fetched: OffsetFetchResponse<'_> = response.decode()?;

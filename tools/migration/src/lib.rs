@@ -11,23 +11,32 @@
 //! | `workers`, `partition` | Compare the partitions on several threads, and word the result of each. |
 //! | `reader`, `sequence`, `keys`, `outcome` | Read records, and match them in order or, if compacted, by key. |
 //! | `positions` | Decides whether a group would skip a record at ouzel. |
+//!
+//! The hidden public modules read a cluster, which the copier in `ouzel_mirror` needs too.
 #![forbid(unsafe_code)]
 
-mod access;
+#[doc(hidden)]
+pub mod access;
 mod args;
-mod error;
-mod groups;
+#[doc(hidden)]
+pub mod error;
+#[doc(hidden)]
+pub mod groups;
 mod keys;
 mod outcome;
 mod partition;
 mod positions;
-mod reader;
+#[doc(hidden)]
+pub mod reader;
 mod report;
 mod sequence;
-mod settings;
-mod side;
+#[doc(hidden)]
+pub mod settings;
+#[doc(hidden)]
+pub mod side;
 mod snapshot;
-mod topics;
+#[doc(hidden)]
+pub mod topics;
 mod visibility;
 mod workers;
 
@@ -39,7 +48,7 @@ use ouzel_toolkit::kafka::{DURABILITY_KEY, Target};
 use self::side::Side;
 use self::snapshot::Snapshot;
 
-pub use args::CheckArgs;
+pub use args::{CheckArgs, matches};
 pub use error::CheckError;
 pub use report::{Finding, Kind, Report};
 

@@ -30,25 +30,25 @@ static HASHES: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
 
 /// The digests of a record.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
-    pub(crate) offset: Offset,
+pub struct Entry {
+    pub offset: Offset,
     /// The digest of the key. It is long, because each key is compared with all others.
-    pub(crate) key: Option<u128>,
-    pub(crate) content: Content,
+    pub key: Option<u128>,
+    pub content: Content,
 }
 
 /// A record without its offset and its key.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Content {
-    pub(crate) timestamp: i64,
+pub struct Content {
+    pub timestamp: i64,
     /// The digest of the value and the headers.
     digest: u64,
-    pub(crate) is_tombstone: bool,
+    pub is_tombstone: bool,
 }
 
 /// The reason why a partition was not read to its end.
 #[derive(Debug)]
-pub(crate) enum ReadError {
+pub enum ReadError {
     /// The partition cannot be read. Others may.
     Partition(String),
     Cluster(CheckError),
@@ -56,9 +56,9 @@ pub(crate) enum ReadError {
 
 /// A reader of one partition, up to the last stable offset of a snapshot.
 #[derive(Debug)]
-pub(crate) struct Reader<'a> {
+pub struct Reader<'a> {
     /// The partition in the snapshot. Its log start follows retention.
-    pub(crate) partition: Partition,
+    pub partition: Partition,
     cluster: &'static str,
     side: &'a mut Side,
     place: &'a Place,
@@ -94,25 +94,25 @@ impl Entry {
         }
     }
 
-    pub(crate) fn is_copy_of(&self, original: &Entry) -> bool {
+    pub fn is_copy_of(&self, original: &Entry) -> bool {
         self.key == original.key && self.content.is_copy_of(&original.content)
     }
 
     /// Returns whether the key, the value and the headers are the same.
-    pub(crate) fn resembles(&self, other: &Entry) -> bool {
+    pub fn resembles(&self, other: &Entry) -> bool {
         self.key == other.key && self.content.digest == other.content.digest
     }
 }
 
 impl Content {
     /// Returns whether this is a copy. The copy of a record without a timestamp may have any.
-    pub(crate) fn is_copy_of(&self, original: &Content) -> bool {
+    pub fn is_copy_of(&self, original: &Content) -> bool {
         self.digest == original.digest && (self.timestamp == original.timestamp || original.timestamp < 0)
     }
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(
+    pub fn new(
         cluster: &'static str,
         side: &'a mut Side,
         place: &'a Place,
@@ -124,18 +124,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns whether records were deleted from the start of the partition.
-    pub(crate) fn is_trimmed(&self) -> bool {
+    pub fn is_trimmed(&self) -> bool {
         self.partition.start > Offset::ZERO
     }
 
     /// Goes to an offset, or to the log start if that is later.
-    pub(crate) fn seek(&mut self, offset: Offset) {
+    pub fn seek(&mut self, offset: Offset) {
         self.position = offset.max(self.partition.start);
         (self.batches, self.entries) = Default::default();
     }
 
     /// Returns the next record; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<Entry>, ReadError> {
         loop {
             if let Some(entry) = self.entries.next() {
                 return Ok(Some(entry));
@@ -236,7 +236,8 @@ async fn fetch(side: &mut Side, place: &Place, leader: NodeId, from: Offset) -> 
     }
 }
 
-fn filter(result: &FetchPartitionResponse<'_>) -> BatchFilter {
+/// Returns the filter for the aborted transactions of a response.
+pub fn filter(result: &FetchPartitionResponse<'_>) -> BatchFilter {
     let aborted = result.aborted_transactions.iter().flatten().filter_map(|aborted| {
         let producer = ProducerId(aborted.producer_id.cast_unsigned());
         Some(AbortedRange { producer, first_offset: offset(aborted.first_offset)? })

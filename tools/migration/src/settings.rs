@@ -11,7 +11,7 @@ use crate::snapshot::Snapshot;
 use crate::topics::{Setting, Topic};
 
 /// The settings about Kafka's replicas. ouzel always waits for a majority, and has no unclean election.
-const NOT_COMPARED: [&str; 4] = [
+pub const NOT_COMPARED: [&str; 4] = [
     "min.insync.replicas",
     "unclean.leader.election.enable",
     "leader.replication.throttled.replicas",
@@ -81,13 +81,13 @@ fn difference(topic: &str, name: &str, kafka: &Setting, ouzel: Option<&Setting>)
 }
 
 /// Returns whether two values mean the same. The order in a list and the spelling of a fraction do not matter.
-fn is_same(one: &str, other: &str) -> bool {
+pub fn is_same(one: &str, other: &str) -> bool {
     let fraction = |text: &str| text.parse::<f64>().ok().map(f64::to_bits);
     let is_same_fraction = (one.contains('.') || other.contains('.')) && fraction(one).is_some();
     items(one) == items(other) || (is_same_fraction && fraction(one) == fraction(other))
 }
 
 /// Returns the items of a list.
-pub(crate) fn items(list: &str) -> BTreeSet<&str> {
+pub fn items(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).collect()
 }

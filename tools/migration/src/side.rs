@@ -6,36 +6,41 @@ use ouzel_client::ClientSecurity;
 use ouzel_protocol::kafka::{KafkaError, Message};
 use ouzel_protocol::{NodeId, Offset};
 use ouzel_toolkit::kafka::{Cluster, Connection, Response, RunError, Target, retried};
+use ouzel_toolkit::wire::CLIENT_ID;
 
 use crate::error::CheckError;
 
 /// A client of one cluster.
 #[derive(Debug)]
-pub(crate) struct Side {
-    pub(crate) cluster_id: Option<String>,
+pub struct Side {
+    pub cluster_id: Option<String>,
     /// The client for the requests that any node handles.
-    pub(crate) cluster: Cluster,
+    pub cluster: Cluster,
+    client_id: &'static str,
     name: String,
     security: ClientSecurity,
     connections: BTreeMap<NodeId, Connection>,
 }
 
 impl Side {
-    pub(crate) async fn connect(target: &Target) -> Result<Side, CheckError> {
+    pub async fn connect(target: &Target) -> Result<Side, CheckError> {
+        let connected = Self::connect_as(CLIENT_ID, target).await;
+        connected.map_err(|error| CheckError::Cluster { name: target.name.clone(), error: Box::new(error) })
+    }
+
+    /// Connects with another `client.id`, which the cluster's logs and quotas go by.
+    pub async fn connect_as(client_id: &'static str, target: &Target) -> Result<Side, RunError> {
         let Target { name, security, .. } = target.clone();
-        match Cluster::connect(target).await {
-            Ok((cluster, layout)) => {
-                Ok(Side { cluster_id: layout.cluster_id, cluster, name, security, connections: BTreeMap::new() })
-            }
-            Err(error) => Err(CheckError::Cluster { name, error: Box::new(error) }),
-        }
+        let (cluster, layout) = Cluster::connect(target).await?;
+        Ok(Side { cluster_id: layout.cluster_id, cluster, client_id, name, security, connections: BTreeMap::new() })
     }
 
     /// Returns a client of the same cluster that has no connection yet.
-    pub(crate) fn sibling(&self) -> Side {
+    pub fn sibling(&self) -> Side {
         Side {
             cluster_id: self.cluster_id.clone(),
             cluster: self.cluster.sibling(),
+            client_id: self.client_id,
             name: self.name.clone(),
             security: self.security.clone(),
             connections: BTreeMap::new(),
@@ -43,7 +48,7 @@ impl Side {
     }
 
     /// Repeats an operation while its errors are retriable, for one minute at most.
-    pub(crate) async fn retried<T>(
+    pub async fn retried<T>(
         &mut self,
         mut operation: impl AsyncFnMut(&mut Side) -> Result<T, RunError>,
     ) -> Result<T, CheckError> {
@@ -52,14 +57,14 @@ impl Side {
     }
 
     /// Sends a request to a node. After a failure, the next call connects again.
-    pub(crate) async fn call<'a, M: Message<'a>>(&mut self, node: NodeId, request: &M) -> Result<Response, RunError> {
+    pub async fn call<'a, M: Message<'a>>(&mut self, node: NodeId, request: &M) -> Result<Response, RunError> {
         let mut connection = match self.connections.remove(&node) {
             Some(connection) => connection,
             None => {
                 let address = self.cluster.layout(None).await?.nodes.remove(&node);
                 let message = format!("node {node}");
                 let gone = RunError::Refused { api: M::API, code: KafkaError::LEADER_NOT_AVAILABLE, message };
-                Connection::open(&address.ok_or(gone)?, &self.security).await?
+                Connection::open_as(self.client_id, &address.ok_or(gone)?, &self.security).await?
             }
         };
         let response = connection.call(request).await?;
@@ -69,6 +74,6 @@ impl Side {
 }
 
 /// Returns an offset of a response; `None` for the negative number that stands for no offset.
-pub(crate) fn offset(on_wire: i64) -> Option<Offset> {
+pub fn offset(on_wire: i64) -> Option<Offset> {
     u64::try_from(on_wire).ok().map(Offset)
 }

@@ -14,49 +14,49 @@ use crate::error::settled;
 use crate::side::{Side, offset};
 
 /// If a partition of this topic has no leader, no node lists the groups in that partition.
-pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Topics in one request.
 const TOPICS_MAX: usize = 100;
 
-pub(crate) type Topics = BTreeMap<String, Topic>;
-pub(crate) type Settings = BTreeMap<String, Setting>;
+pub type Topics = BTreeMap<String, Topic>;
+pub type Settings = BTreeMap<String, Setting>;
 /// A topic's name and a partition's index.
-pub(crate) type Place = (String, PartitionIndex);
+pub type Place = (String, PartitionIndex);
 
 /// A topic at one moment.
 #[derive(Debug)]
-pub(crate) struct Topic {
-    pub(crate) partitions: BTreeMap<PartitionIndex, Partition>,
-    pub(crate) replicas: usize,
+pub struct Topic {
+    pub partitions: BTreeMap<PartitionIndex, Partition>,
+    pub replicas: usize,
     /// The effective settings, or the reason why they cannot be read.
-    pub(crate) settings: Result<Settings, String>,
+    pub settings: Result<Settings, String>,
 }
 
 /// A partition at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Partition {
-    pub(crate) leader: NodeId,
-    pub(crate) start: Offset,
+pub struct Partition {
+    pub leader: NodeId,
+    pub start: Offset,
     /// The last stable offset, below which no transaction is open.
-    pub(crate) stable_end: Offset,
+    pub stable_end: Offset,
     /// The high watermark.
-    pub(crate) end: Offset,
+    pub end: Offset,
 }
 
 /// The effective value of a setting.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Setting {
-    pub(crate) value: String,
+pub struct Setting {
+    pub value: String,
     /// See [`config_source`].
-    pub(crate) source: i8,
+    pub source: i8,
 }
 
 /// Reads the wanted topics. Leaves out the broker's internal topics.
-pub(crate) async fn read(side: &mut Side, is_wanted: &impl Fn(&str) -> bool) -> Result<Topics, RunError> {
+pub async fn read(side: &mut Side, is_wanted: &impl Fn(&str) -> bool) -> Result<Topics, RunError> {
     let leaders = leaders(side, is_wanted).await?;
     let mut topics = Topics::new();
     for some in leaders.chunks(TOPICS_MAX) {
-        let mut settings = settings(side, some).await?;
+        let mut settings = settings(side, some.iter().map(|leaders| leaders.topic.as_str())).await?;
         let starts = offsets(side, some, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted).await?;
         // In this order, new records cannot look like an open transaction.
         let ends = offsets(side, some, OffsetSpec::Latest, IsolationLevel::ReadUncommitted).await?;
@@ -78,14 +78,14 @@ pub(crate) async fn read(side: &mut Side, is_wanted: &impl Fn(&str) -> bool) -> 
 }
 
 /// Returns the present log start of a partition.
-pub(crate) async fn start(side: &mut Side, (topic, index): &Place, leader: NodeId) -> Result<Offset, RunError> {
+pub async fn start(side: &mut Side, (topic, index): &Place, leader: NodeId) -> Result<Offset, RunError> {
     let one = [Leaders { topic: topic.clone(), nodes: [(*index, leader)].into(), replicas: 0 }];
     let starts = offsets(side, &one, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted).await?;
     starts.into_values().next().ok_or_else(|| unavailable(ApiKey::ListOffsets, topic, *index))
 }
 
 /// Returns the retriable error for a partition that no node serves now.
-pub(crate) fn unavailable(api: ApiKey, topic: &str, index: PartitionIndex) -> RunError {
+pub fn unavailable(api: ApiKey, topic: &str, index: PartitionIndex) -> RunError {
     let message = format!("topic {topic}, partition {index}");
     RunError::Refused { api, code: KafkaError::LEADER_NOT_AVAILABLE, message }
 }
@@ -154,10 +154,14 @@ async fn offsets(
     Ok(found)
 }
 
-async fn settings(side: &mut Side, topics: &[Leaders]) -> Result<BTreeMap<String, Result<Settings, String>>, RunError> {
-    let resources = topics.iter().map(|leaders| DescribeConfigsResource {
+/// Returns the effective settings of each topic, or the reason why they cannot be read.
+pub async fn settings<'a>(
+    side: &mut Side,
+    topics: impl Iterator<Item = &'a str>,
+) -> Result<BTreeMap<String, Result<Settings, String>>, RunError> {
+    let resources = topics.map(|topic| DescribeConfigsResource {
         resource_type: resource_type::TOPIC,
-        resource_name: &leaders.topic,
+        resource_name: topic,
         configuration_keys: None,
     });
     let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };

@@ -164,7 +164,11 @@ impl Simulator {
             | Mutation::AbortedKeysNoted
             | Mutation::CommittedStaysTransactional
             | Mutation::SchemaLossIgnored => Self::Tests,
-            Mutation::ConnectionLeaksMemory | Mutation::SchemaAppendUnchecked => Self::Suites,
+            Mutation::ConnectionLeaksMemory
+            | Mutation::SchemaAppendUnchecked
+            | Mutation::MirrorProofSkipped
+            | Mutation::MirrorTopicIdIgnored
+            | Mutation::MirrorRewindIgnored => Self::Suites,
         }
     }
 }

@@ -4,6 +4,7 @@
 import { EVERY_MS, get, optional } from "./api.js";
 import { badge, el, failure, fill, link, notice, pending } from "./dom.js";
 import { showHeaderHealth } from "./health.js";
+import { current, mirrorsByTopic } from "./mirrors.js";
 import { overview } from "./overview.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
@@ -76,9 +77,10 @@ function show() {
 function awaitingPermissions(kind, name, hash) {
   const node = pending(name);
   const refresh = async () => {
-    const { operations } = await get("session", kind, name);
+    const [{ operations }, mirrors] = await Promise.all([get("session", kind, name), kind === "topics" ? mirrorsByTopic() : null]);
     if (!node.isConnected) return;
     permissions.here = operations;
+    current.mirror = mirrors?.get(name);
     display(() => pageOf(hash));
   };
   return { title: name, path: [link(`#/${kind}`, kind === "topics" ? "Topics" : "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };

@@ -4,6 +4,7 @@ import { EVERY_MS, get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { exportRecords } from "./export.js";
 import { counted } from "./format.js";
+import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
@@ -47,7 +48,7 @@ export function messages(name, query) {
 }
 
 function mayProduce(topic) {
-  return mayHere("write") && !isInternal(topic);
+  return mayHere("write") && !isInternal(topic) && !isReadOnly(current.mirror);
 }
 
 /** Returns the form of the filter, with the values of `query`. */

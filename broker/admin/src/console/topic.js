@@ -6,6 +6,7 @@ import { el, facts, field, fill, link, notice, partialSum, pending, warningNotic
 import { bytes, count, duration, seconds } from "./format.js";
 import { deletion, form, irreversible, panel } from "./forms.js";
 import { healthBadge } from "./health.js";
+import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
 import { producePanel } from "./produce.js";
 import { measure, table } from "./table.js";
@@ -39,14 +40,16 @@ export function topic(name) {
     await refresh();
     return notice("good", "The topic was emptied.");
   };
+  // A mirror gets its records and its partitions from its source.
+  const isWritable = !isReadOnly(current.mirror);
   return topicPage(name, "Partitions", refresh, shown, !isInternal(name) && [
     // This user has no page of messages.
-    mayHere("write") && !mayHere("read") && producePanel(name, () => {}),
-    mayHere("alter") && panel("grow", "Add partitions", form(grow,
+    isWritable && mayHere("write") && !mayHere("read") && producePanel(name, () => {}),
+    isWritable && mayHere("alter") && panel("grow", "Add partitions", form(grow,
       el("p", {}, "Adding partitions can change which partition a key maps to, and you cannot remove them later."),
       field("New partition count", total), el("button", { class: "main" }, "Add partitions"))),
     mayHere("delete") && [
-      irreversible("Empty", "topic", name, "Emptying a topic deletes all of its records, but keeps its settings. Offsets continue where they left off.", deleteRecords),
+      isWritable && irreversible("Empty", "topic", name, "Emptying a topic deletes all of its records, but keeps its settings. Offsets continue where they left off.", deleteRecords),
       deletion("topic", name, "Deleting a topic removes all of its records and settings."),
     ],
   ]);

@@ -5,6 +5,7 @@ import { command, el, empty, field, fill, link, pending, select } from "./dom.js
 import { byteRate, bytes, count, numbered } from "./format.js";
 import { form, pairs, panel } from "./forms.js";
 import { healthBadge, missingPart } from "./health.js";
+import { current, isTroubled, mirrorColumns, mirrorNotices, mirrorsByTopic } from "./mirrors.js";
 import { mayHere, mayOnCluster, permissions } from "./permissions.js";
 import { measure, table, textFilter } from "./table.js";
 
@@ -26,8 +27,14 @@ export function topicHash(name) {
 
 /** Returns one page of a topic, with tabs that lead to the others. */
 export function topicPage(name, here, refresh, ...children) {
-  const node = el("div", {}, tabBar("Topic pages", TABS, topicHash(name), here), children);
-  return { title: `${name} – ${here}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+  const notices = current.mirror && el("div", {}, mirrorNotices(current.mirror));
+  const refreshNotices = async () => {
+    const mirrors = await mirrorsByTopic();
+    if (mirrors) fill(notices, mirrorNotices(mirrors.get(name)));
+  };
+  const refreshAll = notices ? () => Promise.all([refresh(), refreshNotices()]) : refresh;
+  const node = el("div", {}, tabBar("Topic pages", TABS, topicHash(name), here), notices, children);
+  return { title: `${name} – ${here}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh: refreshAll, every_ms: EVERY_MS };
 }
 
 /** Returns the links to the permitted pages below `hash`. */
@@ -54,7 +61,8 @@ export function topics() {
   const internal = Object.assign(panel("internal", "Internal topics", internalList), { hidden: true });
   let known = null;
 
-  const isShown = ({ topic, health }) => filter.matches(topic) && !(troubled.checked && ["in sync", "one replica"].includes(health));
+  const isShown = ({ topic, health, report }) => filter.matches(topic)
+    && !(troubled.checked && ["in sync", "one replica"].includes(health) && !isTroubled(report));
   const draw = () => {
     if (!known) return;
     const internalRows = known.rows.filter((row) => isInternal(row.topic) && isShown(row));
@@ -67,9 +75,10 @@ export function topics() {
   const troubled = el("input", { type: "checkbox", id: "troubled", onchange: draw });
 
   const refresh = async () => {
-    const [listed, measured] = await Promise.all([get("topics"), optional("cluster", "topics")]);
+    const [listed, measured, mirrors] = await Promise.all([get("topics"), optional("cluster", "topics"), mirrorsByTopic()]);
     const numbers = new Map(measured?.topics.map((row) => [row.topic, row]));
-    known = { rows: listed.topics.map((row) => ({ ...numbers.get(row.topic), ...row })), left_out: listed.left_out };
+    const rows = listed.topics.map((row) => ({ ...numbers.get(row.topic), ...row, report: mirrors?.get(row.topic) }));
+    known = { rows, left_out: listed.left_out };
     fill(banner, missingPart(measured?.missing));
     draw();
   };
@@ -91,6 +100,7 @@ function tableOf(caption, rows) {
   return table(caption, [
     TOPIC_COLUMN,
     { name: "Health", of: ({ health }) => healthBadge(health) },
+    ...mirrorColumns(rows),
     measure("Partitions", "partitions"),
     measure("Replicas", "replicas"),
     measure("Records", "records"),

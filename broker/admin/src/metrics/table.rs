@@ -243,6 +243,15 @@ metrics! {
     TOPIC_REMOTE = Gauge "ouzel_topic_remote_bytes" ["topic"]
         "Bytes in the bucket for the partitions that this node leads. Absent if there are none.";
 
+    MIRROR_LAG = Gauge "ouzel_mirror_lag_offsets" ["topic"]
+        "Offsets that a mirror was behind its source at the last report. Mirrors that share a label show the largest.";
+    MIRROR_REPORT_AGE = Gauge "ouzel_mirror_report_age_seconds" ["topic"]
+        "Time since a copier last reported on a mirror, or +Inf if none has. A running copier reports every 30 seconds.";
+    MIRROR_SYNC_AGE = Gauge "ouzel_mirror_sync_age_seconds" ["topic"]
+        "Time since a mirror was last known to have everything that its source had, or +Inf if it never did.";
+    MIRROR_PROBLEMS = Gauge "ouzel_mirror_problems" ["topic", "kind"]
+        "Problems that `ouzel mirror status` shows for a mirror or a promoted topic. Absent if there are none.";
+
     HTTP_RESPONSES = Counter "ouzel_http_responses_total" ["api", "status"]
         "Responses of the `http` listener. The API is `topics` for producing records, or `registry`.";
     REGISTRY_SCHEMAS = Gauge "ouzel_registry_schemas" [] "Schemas in the registry. Absent until this node has used it.";

@@ -10,7 +10,7 @@ use super::text::Text;
 use crate::gate::HttpClient;
 
 /// The label of all topics that have no series of their own. No topic can have this name.
-const OTHERS: &str = "(other)";
+pub(super) const OTHERS: &str = "(other)";
 
 type Value = fn(&TopicTotals) -> u64;
 

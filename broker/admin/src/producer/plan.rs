@@ -54,6 +54,10 @@ impl Plan {
             let why = format!("topic {name} is internal, and only the broker writes to it; choose another topic");
             return Err(rejected(StatusCode::BAD_REQUEST, why));
         }
+        if topic.is_mirror() {
+            let why = format!("topic {name} is a read-only mirror; produce to its source, or promote it first");
+            return Err(rejected(StatusCode::CONFLICT, why));
+        }
         if topic.is_restoring() {
             let why = format!("topic {name} is being restored; try again once that has finished");
             return Err(rejected(StatusCode::SERVICE_UNAVAILABLE, why));

@@ -12,7 +12,7 @@ use ouzel_protocol::{
 
 use super::cluster::{Member, ReplicaSet};
 use super::record::{Placement, Record, ShardMove};
-use super::{MetadataImage, NodeState, Partition, Restore, Topic, internal};
+use super::{MetadataImage, NodeState, Partition, Restore, Topic, internal, mirrors};
 use crate::error::MetadataError;
 use crate::limits;
 use crate::topic_config::TopicConfig;
@@ -42,6 +42,8 @@ impl MetadataImage {
             Record::RestoreChanged { topic_id, restore } => {
                 self.topic(*topic_id).is_none_or(|topic| topic.restore.as_ref() != Some(restore))
             }
+            Record::MirrorsChanged { states } => !states.is_empty(),
+            Record::MirrorsReported { reports } => !reports.is_empty(),
             Record::TiersChanged { tiers } => !tiers.is_empty(),
             Record::AccessAltered { change } => self.access.is_changed_by(change),
             _ => true,
@@ -66,7 +68,9 @@ impl MetadataImage {
                 next.apply_create(record)?;
                 *self = next;
             }
-            Record::TopicCreated { restore: None, .. } => self.apply_create(record)?,
+            Record::TopicCreated { restore: None, .. } | Record::MirrorCreated { .. } => self.apply_create(record)?,
+            Record::MirrorsChanged { states } => self.apply_mirror_states(states)?,
+            Record::MirrorsReported { reports } => self.apply_mirror_reports(reports)?,
             Record::RestoreChanged { topic_id, restore } => self.apply_restore(*topic_id, restore)?,
             Record::FinalOffsetsReported { offsets } => self.apply_final_offsets(offsets),
             Record::TopicDeleted { topic_id } => self.apply_delete(*topic_id)?,
@@ -235,16 +239,8 @@ impl MetadataImage {
     }
 
     fn apply_create(&mut self, record: &Record) -> Result<(), MetadataError> {
-        let Record::TopicCreated {
-            topic_id,
-            name,
-            replication_factor,
-            config,
-            leader_epoch,
-            partitions,
-            holder,
-            restore,
-        } = record
+        let (Record::TopicCreated { topic_id, name, replication_factor, leader_epoch, partitions, holder, .. }
+        | Record::MirrorCreated { topic_id, name, replication_factor, leader_epoch, partitions, holder, .. }) = record
         else {
             unreachable!("the caller has matched the record");
         };
@@ -255,16 +251,28 @@ impl MetadataImage {
         };
 
         let is_named = *replication_factor > 0;
-        let topic = Topic {
+        let mut topic = Topic {
             topic_id: *topic_id,
             name: name.clone(),
             replication_factor: if is_named { *replication_factor } else { self.replicas(first).len() as u16 },
             has_default_factor: !is_named || internal::is_internal(name),
             holder: self.shares.interned(holder),
-            config: config.clone().following(&self.topic_defaults),
+            config: TopicConfig::default(),
             partitions,
-            restore: restore.as_ref().map(|start| Arc::new(Restore::begun(&start.plan))),
+            restore: None,
+            mirror: None,
         };
+        if let Record::TopicCreated { config, restore, .. } = record {
+            topic.config = config.clone();
+            topic.restore = restore.as_ref().map(|start| Arc::new(Restore::begun(&start.plan)));
+        } else if let Record::MirrorCreated { source, .. } = record {
+            if topic.is_internal() {
+                return Err(self.does_not_fit(format!("topic {name} cannot be a mirror")));
+            }
+            topic.mirror = Some(Arc::new(mirrors::following(source.clone())));
+        }
+        topic.config = topic.config.following(&self.topic_defaults);
+
         self.add_partitions(&topic.partitions);
         self.insert_topic(topic);
         Ok(())
@@ -293,6 +301,7 @@ impl MetadataImage {
     pub(super) fn remove_topic(&mut self, topic: &Topic) {
         self.topics.remove_mut(&topic.topic_id);
         self.names.remove_mut(&*topic.name);
+        self.mirror_reports.remove_mut(&topic.topic_id);
         self.index.remove(topic.partition_ids());
         self.shares.remove(&topic.holder, topic.share());
 

@@ -2,7 +2,7 @@
 //! Their rules are in `propose.rs`.
 
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::native::OffsetGap;
+use ouzel_protocol::native::{MIRROR_TOPIC_COUNT_MAX, MirrorChange, OffsetGap};
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId,
     choices,
@@ -11,11 +11,15 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::owner_id::OwnerId;
-use super::setting_levels;
-use super::{Cause, Decommission, FinalOffset, MetadataImage, ReplicaAssignment, RestoreStart, TierChange, internal};
+use super::{
+    Cause, Decommission, FinalOffset, MetadataImage, ReplicaAssignment, RestoreStart, TierChange, internal,
+    mirror_problems, setting_levels,
+};
 use crate::ClusterKey;
 use crate::access::AccessChange;
-use crate::limits::{ENTRY_RECORD_COUNT_MAX, MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
+use crate::limits::{
+    ENTRY_RECORD_COUNT_MAX, MIRROR_PROBLEM_COUNT_MAX, MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX,
+};
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
 /// returns a setting to its default. A `holder` is the client that is charged for what the command adds to a shared
@@ -121,9 +125,39 @@ pub enum Command {
     SetBucketOwner { before: Option<OwnerId>, owner: OwnerId },
     /// Changes settings of a group, which need not exist.
     AlterGroupSettings { group: String, changes: Vec<(String, Option<String>)>, holder: Holder },
+    /// Creates or changes mirrors. `drawn` is a random number, which becomes the id of a new topic or of a promotion.
+    AlterMirrors { change: MirrorChange, drawn: u128, holder: Holder },
 }
 
 impl Command {
+    /// Returns the command for a client's change to mirrors. Reports get the time `now_ms`, and lose the problems that
+    /// would not be stored anyway, so that the command stays small.
+    pub fn alter_mirrors(mut change: MirrorChange, drawn: u128, now_ms: i64) -> Self {
+        if let MirrorChange::Report { reports } = &mut change {
+            for (_, report) in reports {
+                report.reported_ms = now_ms;
+                mirror_problems::trim(&mut report.problems, MIRROR_PROBLEM_COUNT_MAX);
+            }
+        }
+        Self::AlterMirrors { change, drawn, holder: Holder::UNKNOWN }
+    }
+
+    /// Returns the name and the replication factor of the topic that the command creates, unless the caller has chosen
+    /// its nodes. The factor 0 stands for the default.
+    pub fn new_topic(&self) -> Option<(&str, u16)> {
+        match self {
+            Self::CreateTopic { name, replication_factor, .. }
+            | Self::BeginRestore { name, replication_factor, .. } => Some((name, *replication_factor)),
+            Self::AlterMirrors { change: MirrorChange::Create { name, .. }, .. } => Some((name, 0)),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the command only stores the reports of mirrors, which copiers repeat every few seconds.
+    pub fn is_mirror_report(&self) -> bool {
+        matches!(self, Self::AlterMirrors { change: MirrorChange::Report { .. }, .. })
+    }
+
     /// Charges the command to a client, if it may fill a shared table.
     #[must_use]
     pub fn charged_to(mut self, client: &Holder) -> Self {
@@ -132,6 +166,7 @@ impl Command {
             Self::CreateTopic { holder, .. }
             | Self::BeginRestore { holder, .. }
             | Self::CreateAssigned { holder, .. }
+            | Self::AlterMirrors { holder, .. }
             | Self::AlterGroupSettings { holder, .. } => holder.clone_from(client),
             _ => {}
         }
@@ -147,6 +182,7 @@ impl Command {
                 | Self::AlterTopic { partitions: Some(_), .. }
                 | Self::CreateAssigned { .. }
                 | Self::AddAssigned { .. }
+                | Self::AlterMirrors { change: MirrorChange::Create { .. }, .. }
         )
     }
 
@@ -157,7 +193,12 @@ impl Command {
             Self::CreateTopic { partitions, .. }
             | Self::BeginRestore { partitions, .. }
             | Self::AlterTopic { partitions: Some(partitions), .. }
+            | Self::AlterMirrors { change: MirrorChange::Create { partitions, .. }, .. }
             | Self::AddAssigned { partitions, .. } => *partitions as usize,
+            Self::AlterMirrors { change: MirrorChange::Report { reports }, .. } => {
+                reports.iter().map(|(_, report)| 1 + report.problems.len()).sum()
+            }
+            Self::AlterMirrors { change, .. } => change.topic_count(),
             Self::CreateAssigned { replicas, .. } => replicas.len(),
             Self::ChangeTiers { changes } => changes.len(),
             Self::FinishRestore { gaps, .. } => gaps.len(),
@@ -189,6 +230,7 @@ impl Command {
             Self::AlterAccess { change: AccessChange::SetQuotas { rates, stored, .. } } => {
                 setting_levels::of_quotas(rates, stored)
             }
+            Self::AlterMirrors { .. } => FeatureLevel::V0_2,
             _ => FeatureLevel::OLDEST,
         }
     }
@@ -236,6 +278,7 @@ impl Command {
             Self::AlterGroupSettings { group, changes, .. } => fits(group) && all_fit(changes),
             Self::AlterCluster { configs } | Self::AlterNode { configs, .. } => all_fit(configs),
             Self::AlterAccess { change } => change.check_form().is_ok(),
+            Self::AlterMirrors { change, .. } => change.topic_count() <= MIRROR_TOPIC_COUNT_MAX,
             _ => self.move_count() <= MOVE_COUNT_MAX,
         }
     }
@@ -289,6 +332,7 @@ choices! {
         35: BeginRestore { name, topic_id, partitions, replication_factor, configs, holder, start };
         36: FinishRestore { topic_id, gaps };
         37: ReportFinalOffsets { offsets };
+        38: AlterMirrors { change, drawn, holder };
     }
 }
 

@@ -3,6 +3,7 @@
 
 use ouzel_protocol::NodeId;
 use ouzel_protocol::holders::Holdings;
+use ouzel_protocol::native::MirrorSource;
 
 use super::shares::Share;
 use super::{MetadataImage, Partition, Record, Restore, Tier, Topic, internal};
@@ -21,6 +22,8 @@ const PARTITION_BYTES: usize = size_of::<Partition>();
 const COPY_BYTES: usize = 1024 - PARTITION_BYTES;
 /// Memory of a group without its id. All settings fit, so they can be changed at the limit too.
 const GROUP_BYTES: usize = 4096;
+/// Memory of a mirror's state and report, without their texts. The texts of reports have a limit of their own.
+const MIRROR_BYTES: usize = 384;
 /// Memory of a tier in its map.
 const TIER_BYTES: usize = size_of::<Tier>() + 96;
 
@@ -44,6 +47,10 @@ impl MetadataImage {
             // Without its internal topic, no group works.
             Record::TopicCreated { name, config, partitions, holder, .. } if !internal::is_internal(name) => {
                 (holder, topic_bytes(name, config) + partition_bytes(partitions.len()))
+            }
+            Record::MirrorCreated { name, partitions, holder, source, .. } => {
+                let own_bytes = topic_bytes(name, &TopicConfig::default()) + mirror_bytes(source);
+                (holder, own_bytes + partition_bytes(partitions.len()))
             }
             Record::TopicAltered { topic_id, config, added, .. } => {
                 let topic = self.topic(*topic_id).ok_or(MetadataError::UnknownTopicId { topic_id: *topic_id })?;
@@ -80,7 +87,9 @@ impl Topic {
             topic_count: 1,
             partition_count: self.partitions.len(),
             group_count: 0,
-            own_bytes: topic_bytes(&self.name, &self.config) + self.restore.as_deref().map_or(0, Restore::bytes),
+            own_bytes: topic_bytes(&self.name, &self.config)
+                + self.restore.as_deref().map_or(0, Restore::bytes)
+                + self.mirror.as_ref().map_or(0, |mirror| mirror_bytes(&mirror.source)),
             long_list_bytes: self.config.long_list_bytes(),
         }
     }
@@ -95,6 +104,10 @@ impl ConfiguredGroup {
 
 fn topic_bytes(name: &str, config: &TopicConfig) -> usize {
     TOPIC_BYTES + 2 * heap_bytes(name.len()) + settings_bytes(config)
+}
+
+fn mirror_bytes(source: &MirrorSource) -> usize {
+    MIRROR_BYTES + heap_bytes(source.cluster_id.len())
 }
 
 fn settings_bytes(config: &TopicConfig) -> usize {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::native::{MirrorChange, MirrorPhase};
 use ouzel_protocol::{FeatureLevel, Incarnation, NodeId, PartitionId, ReplicaId, TopicId, check_topic_name};
 
 use super::cluster::{Member, Registration};
@@ -46,10 +47,6 @@ impl MetadataImage {
     /// Returns a record that must be applied before that of `command`: the replica sets that its partitions lack.
     pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
         let factor = match command {
-            Command::CreateTopic { name, replication_factor, .. }
-            | Command::BeginRestore { name, replication_factor, .. } => {
-                self.replication_factor(name, *replication_factor)
-            }
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
             }
@@ -57,7 +54,10 @@ impl MetadataImage {
                 return self.sets_of_assigned(self.topic_named(name).map(|topic| &**topic), replicas, down);
             }
             Command::BeginMoves { seen, partitions } => return self.sets_for(*seen, partitions),
-            _ => return None,
+            _ => {
+                let (name, requested) = command.new_topic()?;
+                self.replication_factor(name, requested)
+            }
         };
         Groups::of(self, replica_count(factor.ok().filter(|factor| *factor > 1)?).into(), down).missing()
     }
@@ -163,6 +163,35 @@ impl MetadataImage {
             Command::SetBucketOwner { before, owner } => Ok(self.propose_bucket_owner(before, owner)),
             Command::ChangeTiers { changes } => self.propose_tiers(&changes),
             Command::AlterAccess { change } => self.access.check(&change).map(|()| Record::AccessAltered { change }),
+            Command::AlterMirrors { change, drawn, holder } => self.propose_mirror_change(change, drawn, holder, down),
+        }
+    }
+
+    fn propose_mirror_change(
+        &self,
+        change: MirrorChange,
+        drawn: u128,
+        holder: Holder,
+        down: &BTreeSet<NodeId>,
+    ) -> Result<Record, MetadataError> {
+        match change {
+            MirrorChange::Create { name, partitions, source } => self.propose_mirror(&name, source, || {
+                let choice = Choice { named: None, down };
+                self.propose_create(name.clone(), TopicId(drawn.max(1)), holder, (partitions, 0), &[], choice)
+            }),
+            MirrorChange::Adopt { topic_id, source, promotion } => self.propose_adoption(topic_id, source, promotion),
+            MirrorChange::FinishAdoption { topic_id } => {
+                self.propose_mirror_states(&[topic_id], |state| state.phase = MirrorPhase::Following)
+            }
+            MirrorChange::Report { reports } => Ok(self.propose_mirror_reports(reports)),
+            MirrorChange::FenceGroups { topic_ids } => {
+                self.propose_mirror_states(&topic_ids, |state| state.group_epoch = state.group_epoch.wrapping_add(1))
+            }
+            MirrorChange::Promote { topic_ids } => self.propose_mirror_states(&topic_ids, |state| {
+                state.phase = MirrorPhase::Promoted;
+                state.group_epoch = state.group_epoch.wrapping_add(1);
+                state.promotion = (drawn as u64).max(1);
+            }),
         }
     }
 

@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::native::{Field, Reader};
+use ouzel_protocol::native::{Field, MirrorPhase, MirrorReport, MirrorSource, MirrorState, Reader};
+use ouzel_protocol::units::counted;
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, NodeId, PartitionId, ProducerId, SetId, ShardIndex, TopicId,
     check_topic_name, choices, structures,
@@ -106,6 +107,20 @@ pub enum Record {
     BucketOwnerSet { owner: OwnerId },
     /// A group has other settings, or none any more.
     GroupConfigured { group: ConfiguredGroup },
+    /// A topic was created as a mirror, with the default settings. The fields are those of [`Record::TopicCreated`].
+    MirrorCreated {
+        topic_id: TopicId,
+        name: String,
+        replication_factor: u16,
+        leader_epoch: LeaderEpoch,
+        partitions: Vec<Placement>,
+        holder: Holder,
+        source: MirrorSource,
+    },
+    /// Topics were adopted, fenced or promoted.
+    MirrorsChanged { states: Vec<(TopicId, MirrorState)> },
+    /// Mirrors have new reports.
+    MirrorsReported { reports: Vec<(TopicId, MirrorReport)> },
 }
 
 /// The id, shard and leader of a new partition.
@@ -153,6 +168,9 @@ choices! {
         24: GroupConfigured { group };
         25: RestoreChanged { topic_id, restore };
         26: FinalOffsetsReported { offsets };
+        27: MirrorCreated { topic_id, name, replication_factor, leader_epoch, partitions, holder, source };
+        28: MirrorsChanged { states };
+        29: MirrorsReported { reports };
     }
 }
 
@@ -170,6 +188,7 @@ impl Record {
     pub fn topic_id(&self) -> Option<TopicId> {
         match self {
             Self::TopicCreated { topic_id, .. }
+            | Self::MirrorCreated { topic_id, .. }
             | Self::TopicDeleted { topic_id }
             | Self::FactorSet { topic_id, .. }
             | Self::RestoreChanged { topic_id, .. }
@@ -190,9 +209,27 @@ impl Record {
             | Self::PredecessorsForgotten
             | Self::BucketOwnerSet { .. }
             | Self::GroupConfigured { .. }
+            | Self::MirrorsChanged { .. }
+            | Self::MirrorsReported { .. }
             | Self::AccessAltered { .. }
             | Self::ClusterConfigured { .. } => None,
         }
+    }
+
+    /// Returns the states that the record gives to existing mirrors.
+    pub fn mirror_states(&self) -> &[(TopicId, MirrorState)] {
+        if let Self::MirrorsChanged { states } = self { states } else { &[] }
+    }
+
+    /// Describes the states that a record gives to mirrors, for logs. All of them are in the same phase after a
+    /// promotion or an adoption.
+    pub fn mirror_states_in_words(states: &[(TopicId, MirrorState)]) -> String {
+        let phase = match states.first().map(|(_, state)| state.phase) {
+            Some(MirrorPhase::Adopting) => "being adopted",
+            Some(MirrorPhase::Promoted) => "promoted",
+            Some(MirrorPhase::Following) | None => "changed",
+        };
+        format!("{} {phase}", counted(states.len(), "mirror"))
     }
 
     /// Returns the old and the new id of the topic that the record replaces, if there is one.
@@ -237,7 +274,9 @@ impl Record {
             Self::NodeStarted { node, shards, .. } if node.0 == u32::MAX || *shards > limits::SHARD_COUNT_MAX => {
                 Err(malformed(reader, format!("node {node} with {shards} shards is invalid")))
             }
-            Self::TopicCreated { name, .. } => check_name(name).map_err(|detail| malformed(reader, detail)),
+            Self::TopicCreated { name, .. } | Self::MirrorCreated { name, .. } => {
+                check_name(name).map_err(|detail| malformed(reader, detail))
+            }
             Self::ClusterNamed { cluster_id: ClusterId(0) } => Err(malformed(reader, "the cluster id is empty")),
             Self::LevelRaised { level } => level::check(*level).map(drop),
             _ => Ok(()),
@@ -266,7 +305,7 @@ mod tests {
         };
         let config = TopicConfig::from_entries([("segment.bytes", "1048576")]).expect("legal");
         let settings = GroupSettings::unset().changed([("ouzel.share.order", Some("key"))]).expect("legal");
-        vec![
+        [
             (
                 Record::NodeStarted {
                     node: NodeId(3),
@@ -313,6 +352,42 @@ mod tests {
                     group: ConfiguredGroup { id: "g".into(), holder: Holder::named("h"), settings },
                 },
                 "0200 18 0100 67 0100 68 01000000 1100 6f757a656c2e73686172652e6f72646572 0300 6b6579",
+            ),
+        ]
+        .into_iter()
+        .chain(mirror_samples(placement))
+        .collect()
+    }
+
+    fn mirror_samples(placement: Placement) -> [(Record, &'static str); 3] {
+        let topic_id = TopicId(0x1122);
+        let source = MirrorSource { cluster_id: "c".to_owned(), topic_id: TopicId(9) };
+        let phase = MirrorPhase::Promoted;
+        let state = MirrorState { source: source.clone(), phase, group_epoch: 3, promotion: 4, adopted_promotion: 5 };
+        let report = MirrorReport { reported_ms: 1, synced_ms: 2, lag: 3, problems: Vec::new() };
+        [
+            (
+                Record::MirrorCreated {
+                    topic_id,
+                    name: "ab".to_owned(),
+                    replication_factor: 0,
+                    leader_epoch: LeaderEpoch(6),
+                    partitions: vec![placement],
+                    holder: Holder::named("h"),
+                    source,
+                },
+                "0200 1b 22110000000000000000000000000000 0200 6162 0000 06000000 \
+                 01000000 0500000000000000 0100 01 03000000 00 00 0100 68 0100 63 09000000000000000000000000000000",
+            ),
+            (
+                Record::MirrorsChanged { states: vec![(topic_id, state)] },
+                "0200 1c 01000000 22110000000000000000000000000000 0100 63 09000000000000000000000000000000 \
+                 02 03000000 0400000000000000 0500000000000000",
+            ),
+            (
+                Record::MirrorsReported { reports: vec![(topic_id, report)] },
+                "0200 1d 01000000 22110000000000000000000000000000 \
+                 0100000000000000 0200000000000000 0300000000000000 00000000",
             ),
         ]
     }

@@ -22,7 +22,13 @@ impl Topic {
 
     /// Returns the state that is reported to clients.
     pub fn state(&self) -> TopicState {
-        if self.is_restoring() { TopicState::Restoring } else { TopicState::Active }
+        if self.is_restoring() {
+            TopicState::Restoring
+        } else if self.is_mirror() {
+            TopicState::Mirror
+        } else {
+            TopicState::Active
+        }
     }
 
     /// Returns the offsets of a partition that restores have skipped, in ascending order.
@@ -113,6 +119,9 @@ impl MetadataImage {
         let Some(old) = self.topic_named(name).filter(|topic| topic.topic_id == *topic_id).cloned() else {
             return Err(MetadataError::InvalidRestore { detail: "the topic to replace has been deleted meanwhile" });
         };
+        if old.is_mirror() {
+            return Err(MetadataError::InvalidRestore { detail: "the topic to replace is a mirror; promote it first" });
+        }
         if let Err(refusal) = check_topic_name(kept_name) {
             return Err(MetadataError::IllegalTopicName { name: kept_name.clone(), detail: refusal.to_string() });
         }
@@ -130,7 +139,8 @@ impl MetadataImage {
 
         self.deny_to_everyone(kept_name)?;
         self.remove_topic(&old);
-        self.insert_topic(Topic { topic_id: start.kept_id, name: kept_name.clone(), config, ..Topic::clone(&old) });
+        let name = kept_name.clone();
+        self.insert_topic(Topic { topic_id: start.kept_id, name, config, mirror: None, ..Topic::clone(&old) });
         Ok(())
     }
 

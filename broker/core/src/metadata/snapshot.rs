@@ -1,8 +1,8 @@
 //! Snapshots: a whole image as bytes, so that the older part of the log can be dropped.
 //!
 //! A snapshot begins with its format version and the feature level, each a u16 (`level.rs`). The fields of [`Snapshot`]
-//! follow in the encodings of the native protocol, and nothing may come after them. The log's own frame carries the
-//! length and the checksum.
+//! follow in the encodings of the native protocol. From level 13 on, a list of [`StoredMirror`] comes next, unless it
+//! would be empty. Nothing may follow, and the log's own frame carries the length and the checksum.
 //!
 //! A snapshot that contradicts itself is rejected, for example if its ids are out of order, if it repeats a name or a
 //! partition id, or if it places a partition on a shard that does not exist.
@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::native::{DecodeError, Field, MirrorReport, MirrorState, Reader};
 use ouzel_protocol::{
     ClusterId, FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId, structures,
 };
@@ -63,6 +63,13 @@ structures! {
         deleted: Vec<Arc<DeletedTopic>>;
     }
 
+    /// A topic that is a mirror, or was one. It has its own list, because level 12 fixes the layout of a topic.
+    StoredMirror, list STORED_TOPIC_COUNT_MAX {
+        topic_id: TopicId;
+        state: MirrorState;
+        report: MirrorReport;
+    }
+
     /// A node that has started at least once.
     StartedNode, list NODE_COUNT_MAX {
         node: NodeId;
@@ -72,11 +79,39 @@ structures! {
 
 structures! {
     impl NodeState { incarnation, shards }
-    impl Topic, list STORED_TOPIC_COUNT_MAX {
-        topic_id, name, replication_factor, has_default_factor, holder, config, partitions, restore
-    }
     impl Partition, list PLACEMENT_COUNT_MAX {
         partition_id, shard, leader, set, pin, leader_epoch, ownership_epoch
+    }
+}
+
+/// All fields in their order, except for `mirror`.
+impl Field for Topic {
+    const BYTES_MIN: usize = TopicId::BYTES_MIN + String::BYTES_MIN + Vec::<Partition>::BYTES_MIN;
+    const LIST_MAX: usize = STORED_TOPIC_COUNT_MAX;
+
+    fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self {
+            topic_id: reader.read("topic_id")?,
+            name: reader.read("name")?,
+            replication_factor: reader.read("replication_factor")?,
+            has_default_factor: reader.read("has_default_factor")?,
+            holder: reader.read("holder")?,
+            config: reader.read("config")?,
+            partitions: reader.read("partitions")?,
+            restore: reader.read("restore")?,
+            mirror: None,
+        })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.topic_id.write(out);
+        self.name.write(out);
+        self.replication_factor.write(out);
+        self.has_default_factor.write(out);
+        self.holder.write(out);
+        self.config.write(out);
+        self.partitions.write(out);
+        self.restore.write(out);
     }
 }
 
@@ -105,6 +140,15 @@ impl MetadataImage {
         let mut bytes = Vec::new();
         (level::SNAPSHOT_VERSION, self.level()).write(&mut bytes);
         Snapshot::from_image(self).write(&mut bytes);
+
+        let mirrors = self.topics.values().filter_map(|topic| {
+            let state = MirrorState::clone(topic.mirror.as_ref()?);
+            Some(StoredMirror { topic_id: topic.topic_id, state, report: self.mirror_report(topic.topic_id) })
+        });
+        let mirrors = Vec::from_iter(mirrors);
+        if !mirrors.is_empty() {
+            mirrors.write(&mut bytes);
+        }
         bytes
     }
 
@@ -117,9 +161,15 @@ impl MetadataImage {
         let mut reader = Reader::new("metadata snapshot", bytes);
         let level = level::read_from_snapshot(&mut reader)?;
         let snapshot: Snapshot = reader.read("snapshot")?;
+        let has_mirrors = level >= FeatureLevel::V0_2 && reader.location().1 < bytes.len();
+        let mirrors = if has_mirrors { Some(reader.read("mirrors")?) } else { None };
         reader.finish()?;
 
-        snapshot.into_image(level).map_err(|detail| malformed(&reader, detail))
+        let mut image = snapshot.into_image(level).map_err(|detail| malformed(&reader, detail))?;
+        if let Some(mirrors) = mirrors {
+            image.load_mirrors(mirrors).map_err(|detail| malformed(&reader, detail))?;
+        }
+        Ok(image)
     }
 
     /// Returns the image without its users, ACLs and quotas, and the encoding of these.
@@ -331,6 +381,18 @@ impl MetadataImage {
             if self.tiers.last().is_some_and(|(last, _)| *last >= id) || self.apply_tiers(&[(id, tier)]).is_err() {
                 return Err(format!("the tier of partition {id} is invalid or out of order"));
             }
+        }
+        Ok(())
+    }
+
+    fn load_mirrors(&mut self, mirrors: Vec<StoredMirror>) -> Result<(), String> {
+        if mirrors.is_empty() || !mirrors.is_sorted_by(|a, b| a.topic_id < b.topic_id) {
+            return Err("the list of mirrors is empty or out of order".to_owned());
+        }
+
+        for StoredMirror { topic_id, state, report } in mirrors {
+            self.apply_mirror_states(&[(topic_id, state)]).map_err(|error| error.to_string())?;
+            self.apply_mirror_reports(&[(topic_id, report)]).map_err(|error| error.to_string())?;
         }
         Ok(())
     }

@@ -74,6 +74,7 @@ impl MetadataImage {
             shares: self.shares.clone(),
             access: Arc::clone(&self.access),
             tiers: self.tiers.clone(),
+            mirror_reports: self.mirror_reports.clone(),
             ..Self::default()
         };
         if self.tiers().any(|(_, tier)| !tier.is_empty()) {

@@ -64,6 +64,7 @@ impl GroupCoordinator {
                     committed_at: now.wall,
                     expires_at,
                     topic_id: topic.topic_id,
+                    is_copied: false,
                 };
                 let partition = requested.partition;
                 let checked =

@@ -66,6 +66,12 @@ impl PendingOffsets {
         self.groups.contains_key(group_id)
     }
 
+    /// Returns whether a group has a pending offset in any partition of a topic.
+    pub(super) fn has_topic(&self, group_id: &str, topic: &TopicName) -> bool {
+        let at = |index| (topic.clone(), PartitionIndex(index));
+        self.groups.get(group_id).is_some_and(|group| group.range(at(0)..=at(u32::MAX)).next().is_some())
+    }
+
     /// Returns the partitions for which a group has pending offsets.
     pub(super) fn partitions(&self, group_id: &GroupId) -> Vec<TopicPartition> {
         self.groups.get(group_id).into_iter().flat_map(BTreeMap::keys).cloned().collect()

@@ -117,6 +117,7 @@ impl GroupCoordinator {
                 committed_at: now.wall,
                 expires_at: None,
                 topic_id: Some(request.topic_id),
+                is_copied: false,
             };
             check_metadata(&commit)?;
             self.check_count(count_max, &key, name, restored.partition)?;

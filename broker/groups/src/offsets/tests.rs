@@ -10,6 +10,7 @@ fn commit(offset: i64, topic_id: Option<u128>) -> CommittedOffset {
         committed_at: WallMs(0),
         expires_at: None,
         topic_id: topic_id.map(TopicId),
+        is_copied: false,
     }
 }
 
@@ -24,6 +25,7 @@ fn a_commit_is_found_with_all_of_its_fields() {
         committed_at: WallMs(11),
         expires_at: Some(WallMs(12)),
         topic_id: Some(TopicId(5)),
+        is_copied: false,
     };
     offsets.set(&topic, PartitionIndex(9), full.clone());
     offsets.set(&topic, PartitionIndex(2), commit(4, Some(5)));

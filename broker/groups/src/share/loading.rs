@@ -33,7 +33,7 @@ impl ShareGroup {
                 member.subscription = subscription;
             }
             ShareRecord::Member(member_id, None) => drop(self.members.remove(&member_id)),
-            ShareRecord::Topic(topic_id, first_count) => self.table.set_topic(topic_id, first_count),
+            ShareRecord::Topic(topic_id, topic) => self.table.set_topic(topic_id, topic),
             ShareRecord::Partition(at, stored) => self.table.set(at, stored),
             ShareRecord::Page(at, number, page) => self.table.set_page(at, number, page),
         }
@@ -100,7 +100,7 @@ impl ShareGroup {
             .map(|(member_id, member)| ShareRecord::Member(member_id.clone(), Some(Arc::clone(&member.subscription))))
             .chain(partitions.map(|(at, stored)| ShareRecord::Partition(at, Some(Arc::clone(stored)))))
             .chain(pages.map(|(at, number, page)| ShareRecord::Page(at, number, Some(Arc::clone(page)))))
-            .chain(topics.map(|(topic_id, first_count)| ShareRecord::Topic(topic_id, Some(first_count))))
+            .chain(topics.map(|(topic_id, topic)| ShareRecord::Topic(topic_id, Some(topic))))
             .chain(own)
     }
 

@@ -8,7 +8,7 @@ use ouzel_protocol::peer::FoundOffset;
 use ouzel_protocol::share::{OffsetRange, ShareSequence, ShareState, StoredShare};
 use ouzel_protocol::{LeaderEpoch, Offset, OffsetSpec, PartitionIndex, TopicId};
 
-use super::record::ShareRecord;
+use super::record::{ShareRecord, ShareTopic};
 use super::table::ShareTable;
 use super::{ShareContext, ShareGroup};
 use crate::effects::Effects;
@@ -22,6 +22,14 @@ use crate::topics::{TopicView, Topics};
 /// Offsets at which a group starts to read, with the present epochs of their partitions.
 pub type ShareStarts = BTreeMap<TopicPartition, FoundOffset>;
 
+/// The cause of a new start offset, which decides whether a mirror's copier may replace it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StartCause {
+    Join,
+    Reset,
+    Copy,
+}
+
 impl ShareGroup {
     /// Replaces the state of partitions, all or none.
     pub(crate) fn reset(
@@ -32,7 +40,7 @@ impl ShareGroup {
     ) -> Result<(), GroupError> {
         self.check_vacant()?;
         // A new group needs its own record. Any other has no assignment to renew, and keeps its epoch as in Kafka.
-        if self.set_starts(ctx, starts, effects)? && self.epoch == Generation(0) {
+        if self.set_starts(ctx, starts, StartCause::Reset, effects)? && self.epoch == Generation(0) {
             self.bump(effects);
         }
         Ok(())
@@ -55,7 +63,7 @@ impl ShareGroup {
             self.bump(effects);
         }
         // If the backup has no state for a partition, the group has not read it yet, and starts at its beginning.
-        self.commit(ShareRecord::Topic(topic_id, Some(0)), effects);
+        self.commit(ShareRecord::Topic(topic_id, Some(ShareTopic { first_count: 0, is_copied: false })), effects);
         for (partition, state) in states {
             self.commit_partition(at(*partition), Some(StoredShare::default()), effects);
             let everything = [OffsetRange { start: Offset::ZERO, end: state.next_offset }];
@@ -122,7 +130,7 @@ impl ShareGroup {
     ) -> Result<bool, GroupError> {
         let mut starts = starts.clone();
         starts.retain(|at, _| self.table.get(*at).is_none());
-        self.set_starts(ctx, &starts, effects)
+        self.set_starts(ctx, &starts, StartCause::Join, effects)
     }
 
     fn start_of(&self, ctx: ShareContext<'_>, at: TopicPartition) -> OffsetSpec {
@@ -147,10 +155,11 @@ impl ShareGroup {
     }
 
     /// Gives partitions a new state without a ticket. Returns whether there were any.
-    fn set_starts(
+    pub(super) fn set_starts(
         &mut self,
         ctx: ShareContext<'_>,
         starts: &ShareStarts,
+        cause: StartCause,
         effects: &mut Effects,
     ) -> Result<bool, GroupError> {
         let new_count = starts.keys().filter(|at| self.table.get(**at).is_none()).count();
@@ -162,15 +171,29 @@ impl ShareGroup {
         for (&at, start) in starts {
             // The topic may have been deleted during the lookup.
             let Some(topic) = ctx.topics.name(at.topic_id).and_then(|name| ctx.topics.find(name)) else { continue };
-            if self.table.first_count(at.topic_id).is_none() {
-                let first_count = self.first_count(ctx.topics, at.topic_id).unwrap_or(topic.partition_count);
-                self.commit(ShareRecord::Topic(at.topic_id, Some(first_count)), effects);
-            }
+            self.commit_topic(at.topic_id, self.started_topic(ctx.topics, topic, cause), effects);
             let state = ShareState::starting_at(start.offset, start.leader_epoch);
             let stored = StoredShare { loader_epoch: start.leader_epoch, state, ..StoredShare::default() };
             self.commit_partition(at, Some(stored), effects);
         }
         Ok(effects.records.len() > record_count)
+    }
+
+    /// Returns the record of a topic in which a partition gets a new start offset.
+    fn started_topic(&self, topics: &dyn Topics, view: TopicView, cause: StartCause) -> ShareTopic {
+        let is_copied = match cause {
+            StartCause::Copy => true,
+            StartCause::Reset => false,
+            // A worker that only joins must not keep the copier out, or the source's unfinished jobs would be skipped.
+            StartCause::Join => {
+                let stored = self.table.topic(view.topic_id);
+                stored.map_or_else(|| topics.mirror(view.topic_id).is_some(), |topic| topic.is_copied)
+            }
+        };
+
+        // If the source has no start offset for a partition, starting at its beginning cannot lose a job.
+        let new_count = if cause == StartCause::Copy { 0 } else { view.partition_count };
+        ShareTopic { first_count: self.first_count(topics, view.topic_id).unwrap_or(new_count), is_copied }
     }
 }
 

@@ -17,12 +17,21 @@ pub enum ShareRecord {
     Group(Option<Generation>),
     /// The subscription of a member.
     Member(MemberId, Option<Arc<ShareSubscription>>),
-    /// The number of partitions that a topic had when the group began to read it; 0 if a member waited for it.
-    Topic(TopicId, Option<u32>),
+    /// A topic that the group reads.
+    Topic(TopicId, Option<ShareTopic>),
     /// The state of the group in one partition (rule S1).
     Partition(TopicPartition, Option<Arc<StoredShare>>),
     /// A numbered page with more of its unfinished records.
     Page(TopicPartition, u16, Option<Page>),
+}
+
+/// What a share group remembers about a topic as a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ShareTopic {
+    /// The number of partitions that the topic had when the group began to read it; 0 if a member waited for it.
+    pub first_count: u32,
+    /// Whether a mirror's copier may replace the start offsets. A reset or a worker's progress ends that.
+    pub is_copied: bool,
 }
 
 impl ShareRecord {

@@ -9,6 +9,7 @@ use ouzel_protocol::{PartitionIndex, TopicId};
 
 use super::pages::{Page, Pages};
 use super::progress::StoredProgress;
+use super::record::ShareTopic;
 use crate::limits::TIGHT_UNFINISHED_COUNT_MAX;
 use crate::partition_set::TopicPartition;
 
@@ -21,8 +22,7 @@ const RUN_BYTES: usize = size_of::<UnfinishedRun>() + 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShareTable {
-    /// The number of partitions that each topic had when the group began to read it.
-    first_counts: BTreeMap<TopicId, u32>,
+    topics: BTreeMap<TopicId, ShareTopic>,
     partitions: BTreeMap<TopicPartition, Arc<StoredShare>>,
     pages: BTreeMap<TopicPartition, Arc<Pages>>,
     partition_bytes: usize,
@@ -95,12 +95,15 @@ impl ShareTable {
     }
 
     pub(super) fn first_count(&self, topic_id: TopicId) -> Option<u32> {
-        self.first_counts.get(&topic_id).copied()
+        self.topic(topic_id).map(|topic| topic.first_count)
     }
 
-    /// Returns the topics with their first numbers of partitions.
-    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, u32)> {
-        self.first_counts.iter().map(|(topic_id, count)| (*topic_id, *count))
+    pub(super) fn topic(&self, topic_id: TopicId) -> Option<ShareTopic> {
+        self.topics.get(&topic_id).copied()
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, ShareTopic)> {
+        self.topics.iter().map(|(topic_id, topic)| (*topic_id, *topic))
     }
 
     /// Returns the partitions of a topic that have a state, in ascending order.
@@ -118,10 +121,10 @@ impl ShareTable {
         self.partitions.range(range).map(|(at, stored)| (*at, stored))
     }
 
-    pub(super) fn set_topic(&mut self, topic_id: TopicId, first_count: Option<u32>) {
-        match first_count {
-            Some(count) => self.first_counts.insert(topic_id, count),
-            None => self.first_counts.remove(&topic_id),
+    pub(super) fn set_topic(&mut self, topic_id: TopicId, topic: Option<ShareTopic>) {
+        match topic {
+            Some(topic) => self.topics.insert(topic_id, topic),
+            None => self.topics.remove(&topic_id),
         };
     }
 
@@ -129,7 +132,7 @@ impl ShareTable {
         self.partition_bytes -= self.bytes_at(at);
         if let Some(stored) = stored {
             // If the log has lost the record of the topic, no partition counts as added later.
-            self.first_counts.entry(at.topic_id).or_insert(u32::MAX);
+            self.topics.entry(at.topic_id).or_insert(ShareTopic { first_count: u32::MAX, is_copied: false });
             self.partitions.insert(at, stored);
         } else {
             self.partitions.remove(&at);

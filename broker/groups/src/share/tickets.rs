@@ -85,7 +85,9 @@ impl ShareGroup {
         }
 
         let StoreShareRequest { sequence, replaced, state, is_closed, .. } = request;
-        for record in self.plan_store(room, at, replaced, state, *sequence, !is_closed)? {
+        let records = self.plan_store(room, at, replaced, state, *sequence, !is_closed)?;
+        self.end_copying_on_progress(at, request, effects);
+        for record in records {
             self.commit(record, effects);
         }
         Ok(is_tight(room))

@@ -8,8 +8,8 @@ use ouzel_groups::{
     AssignmentEpochs, ClassicGroupState, ClassicMemberState, ClassicProtocol, ClassicSubscription, CommittedOffset,
     ConsumerRecord, CurrentAssignment, Effects, Generation, GroupConfig, GroupCoordinator, GroupRecord,
     HeartbeatCaller, JoinRequest, LeavingMember, MemberState, MonotonicMs, Now, PartitionSet, ResolvedPattern,
-    ShareCaller, ShareGroup, ShareRecord, ShareSubscription, SnapshotCursor, StoredConsumerGroup, Subscription,
-    TopicPartition, Waiter, WallMs,
+    ShareCaller, ShareGroup, ShareRecord, ShareSubscription, ShareTopic, SnapshotCursor, StoredConsumerGroup,
+    Subscription, TopicPartition, Waiter, WallMs,
 };
 use ouzel_protocol::kafka::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use ouzel_protocol::peer::FoundOffset;
@@ -141,7 +141,14 @@ impl Generator {
         match self.0.random_range(0..4) {
             0 => ShareRecord::Group(self.maybe(|any| Generation(any.of(&NUMBERS)))),
             1 => ShareRecord::Member(self.of(&MEMBERS).into(), self.maybe(|_| Arc::new(subscription))),
-            2 => ShareRecord::Topic(self.partition().topic_id, self.of(&[None, Some(0), Some(u32::MAX)])),
+            2 => {
+                let topic_id = self.partition().topic_id;
+                let first_count = self.of(&[None, Some(0), Some(u32::MAX)]);
+                ShareRecord::Topic(
+                    topic_id,
+                    first_count.map(|first_count| ShareTopic { first_count, is_copied: false }),
+                )
+            }
             3 if self.of(&[true, false]) => {
                 let run = UnfinishedRun { record_count: self.of(&[1, u32::MAX]), ..UnfinishedRun::default() };
                 ShareRecord::Page(self.partition(), self.of(&[0, 1, u16::MAX]), self.maybe(|_| [run].into()))
@@ -165,6 +172,7 @@ impl Generator {
                     committed_at: WallMs(self.of(&[i64::MIN, 0, i64::MAX])),
                     expires_at: self.of(&[None, Some(WallMs(i64::MIN)), Some(WallMs(i64::MAX))]),
                     topic_id: self.of(&[None, Some(ORDERS)]),
+                    is_copied: false,
                 };
                 GroupRecord::OffsetCommit { group_id, topic, partition, commit }
             }

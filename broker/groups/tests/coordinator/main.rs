@@ -16,6 +16,7 @@ mod group_schedules;
 mod group_snapshots;
 mod large_groups;
 mod late_reports;
+mod mirrored_groups;
 mod restored_topics;
 mod share_groups;
 mod share_partitions;

@@ -55,7 +55,8 @@ impl Backup {
         let StoredGroupRecord::OffsetCommit(key, Some(commit)) = StoredGroupRecord::decode(key, value).ok()?? else {
             return None;
         };
-        let topic = self.image.topic_named(key.topic)?;
+        // A mirror must keep its offsets, and gets the missing records from its source again.
+        let topic = self.image.topic_named(key.topic).filter(|topic| !topic.is_mirror())?;
         let id = topic.partition(PartitionIndex(key.partition.try_into().ok()?))?.partition_id;
         let partition = &self.partitions[&id];
         let offset = Offset(commit.offset.try_into().ok()?);

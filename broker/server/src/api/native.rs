@@ -11,6 +11,7 @@ mod fetch;
 mod health;
 mod hello;
 mod metadata;
+mod mirror;
 mod produce;
 mod purge;
 mod restore;
@@ -69,6 +70,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         Api::Purge => return Box::pin(purge::handle(connection, request)).await,
         Api::BeginRestore | Api::Import | Api::RestoreGroup | Api::FinishRestore => {
             return Box::pin(restore::handle(connection, request)).await;
+        }
+        Api::DescribeMirrors | Api::AlterMirrors | Api::MirrorGroup | Api::ImportMany => {
+            return Box::pin(mirror::handle(connection, request)).await;
         }
         Api::Metadata => await_elections(&connection.state).await,
         _ => {}

@@ -1,4 +1,4 @@
-//! Appends batches at the offsets that they name, which is how a topic is restored into a running cluster (rule K16).
+//! Appends batches at the offsets that they name, which is how a topic is restored or mirrored (rules K16 and C2).
 //!
 //! An import is a compare-and-append. Each batch, with the gap before it, only goes into the log if that ends where the
 //! previous batch did. Otherwise the caller learns where the log does end, and decides what to do.
@@ -17,12 +17,13 @@ use ouzel_runtime::pace;
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::inspection::{inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
-use crate::partitions::owner;
+use crate::partitions::log::PartitionLog;
+use crate::partitions::owner::{DeletionCause, raise_log_starts};
 use crate::peers::call::{CallError, CallResult, Queue, ShardCall};
 use crate::requests::error_map;
 use crate::requests::partition_requests::{AppendRequest, PartitionRef};
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::metadata_changes::{catch_up, refresh};
+use crate::shard::metadata_changes::confirm;
 use crate::shard::state::ShardState;
 
 /// The most offsets that one request may cover. A placeholder batch spans 2^31 of them.
@@ -47,16 +48,14 @@ impl ShardCall for AppendImported {
 pub(crate) async fn import(state: &ShardState, request: ImportRequest) -> CallResult<ImportResponse> {
     let ImportRequest { topic_id, partition, previous_end, log_start, batches } = request;
     let at = PartitionRef { topic_id, partition };
-    // The topic is new, so only up-to-date metadata can say that it does not exist (rule G13).
-    if state.topics.image().topic(topic_id).is_none() {
-        if !catch_up(state).await {
-            return Err(ErrorCode::NotLeader.into());
-        }
-        refresh(state).await;
+    // The topic may have just been created or adopted, so only up-to-date metadata can reject it (rule G13).
+    let is_accepted = state.topics.image().topic(topic_id).is_some_and(|topic| topic.accepts_imports());
+    if !is_accepted && !Box::pin(confirm(state)).await {
+        return Err(ErrorCode::NotLeader.into());
     }
     LeaderWait::begin(state).until_elected(state, at).await;
     let route = state.topics.route(at)?;
-    check_restoring(&route.topic)?;
+    check_importable(&route.topic)?;
 
     let mut end = previous_end;
     let mut rest = batches.clone();
@@ -92,8 +91,10 @@ pub(super) async fn append(state: Rc<ShardState>, call: AppendImported, _: Calle
     LeaderWait::begin(state).confirmed(state, at).await?;
     import.leader()?;
 
-    if is_appended && log_start > Offset::ZERO {
-        Box::pin(owner::delete_records(state, &[(at, Some(log_start))])).await.remove(0)?;
+    // A copier sends the source's log start with every import, and it rarely moves.
+    let offsets = PartitionLog::new(state, partition.partition_id).offsets();
+    if is_appended && log_start > offsets.map_err(|error| error_map::of_storage(&error))?.log_start {
+        Box::pin(raise_log_starts(state, &[(at, Some(log_start))], DeletionCause::Import)).await.remove(0)?;
     }
     Ok(ImportResponse { is_appended, log_end })
 }
@@ -157,10 +158,10 @@ impl Import<'_> {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Returns the partition if this shard still leads it in the same epoch, and the topic is still being restored.
+    /// Returns the partition if this shard still leads it in the same epoch, and the topic still accepts imports.
     fn leader(&self) -> CallResult<PartitionLeader> {
         let (partition, topic) = self.state.topics.owned_with_topic(self.at)?;
-        check_restoring(&topic)?;
+        check_importable(&topic)?;
         if partition != self.partition {
             return Err(ErrorCode::NotLeader.into());
         }
@@ -168,11 +169,11 @@ impl Import<'_> {
     }
 }
 
-fn check_restoring(topic: &Topic) -> CallResult<()> {
-    if topic.is_restoring() {
+fn check_importable(topic: &Topic) -> CallResult<()> {
+    if topic.accepts_imports() {
         return Ok(());
     }
-    Err(CallError::new(ErrorCode::PolicyViolation, "the topic is not being restored"))
+    Err(CallError::new(ErrorCode::PolicyViolation, "the topic is not being restored, and is not a mirror"))
 }
 
 /// Takes the first batch off a run of batches.

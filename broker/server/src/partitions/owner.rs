@@ -29,7 +29,7 @@ use crate::requests::partition_requests::{
     AppendRequest, BatchList, KnownProducer, LogPoint, OffsetOutcome, PartitionRef, PartitionStatus,
 };
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::metadata_changes::change_tiers;
+use crate::shard::metadata_changes::{change_tiers, confirm};
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
@@ -68,7 +68,8 @@ pub(crate) async fn append(state: &Rc<ShardState>, requests: BatchList<AppendReq
 
 async fn append_one(state: &ShardState, request: &AppendRequest, taken: Instant) -> Result<DispatchedBatch, ErrorCode> {
     let reservation = PartitionLeader::find(state, request.at)?.reserve(state, request.batch.len()).await?;
-    PartitionLeader::find(state, request.at)?.try_append(state, reservation, request.checked(), taken)
+    let partition = state.topics.owned_for_producer(request.at)?;
+    PartitionLeader::of(state, request.at, partition)?.try_append(state, reservation, request.checked(), taken)
 }
 
 /// Raises the log start on all replicas of a partition that this shard leads.
@@ -148,6 +149,24 @@ pub(crate) async fn delete_records(
     state: &ShardState,
     requests: &[(PartitionRef, Option<Offset>)],
 ) -> Vec<Result<Offset, ErrorCode>> {
+    raise_log_starts(state, requests, DeletionCause::Client).await
+}
+
+/// The reason for raising a log start, which decides whether the topic allows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeletionCause {
+    /// A DeleteRecords request.
+    Client,
+    /// An import, which only sets the start that the partition has in a backup or at its source.
+    Import,
+}
+
+/// Does the work of [`delete_records`].
+pub(super) async fn raise_log_starts(
+    state: &ShardState,
+    requests: &[(PartitionRef, Option<Offset>)],
+    cause: DeletionCause,
+) -> Vec<Result<Offset, ErrorCode>> {
     let mut outcomes = Vec::with_capacity(requests.len());
     // A backup may still need these records (rule K6).
     let deadline = state.shard.now() + limits::PIN_WAIT_MAX;
@@ -162,7 +181,7 @@ pub(crate) async fn delete_records(
     let leader_wait = LeaderWait::begin(state);
     // The partitions are changed at the same time, so that many share one sync.
     for chunk in requests.chunks(limits::DELETING_COUNT_MAX) {
-        let checked = join_all(chunk.iter().map(|(at, to)| check_deletion(state, leader_wait, *at, *to))).await;
+        let checked = join_all(chunk.iter().map(|(at, to)| check_deletion(state, leader_wait, *at, *to, cause))).await;
         let changes = Vec::from_iter(checked.iter().flatten().filter_map(|deletion| deletion.of_tier));
         if let Err((_, reason)) = Box::pin(change_tiers(state, &changes)).await {
             tracing::debug!(shard = state.index.0, reason, "tiered records were not deleted");
@@ -187,7 +206,14 @@ async fn check_deletion(
     leader_wait: LeaderWait,
     at: PartitionRef,
     to: Option<Offset>,
+    cause: DeletionCause,
 ) -> Result<Deletion, ErrorCode> {
+    // This node may not have heard of a promotion yet (rule C1).
+    let is_mirror = state.topics.image().topic(at.topic_id).is_some_and(|topic| topic.is_mirror());
+    if cause == DeletionCause::Client && is_mirror && !Box::pin(confirm(state)).await {
+        return Err(ErrorCode::LeaderNotAvailable);
+    }
+
     // Without a confirmation, the high watermark may be an old one.
     leader_wait.current(state, at).await?;
     let (partition, topic) = state.topics.owned_with_topic(at)?;
@@ -196,9 +222,14 @@ async fn check_deletion(
     }
 
     let rules = topic.config.rules();
-    // Such a topic promises to keep the latest record of each key. A restore only sets the start that it used to have.
-    if rules.compaction.is_some() && !rules.is_deleting && !topic.is_restoring() {
-        return Err(ErrorCode::PolicyViolation);
+    match cause {
+        DeletionCause::Client if topic.is_mirror() => return Err(ErrorCode::TopicIsMirror),
+        // Such a topic promises to keep the latest record of each key.
+        DeletionCause::Client if rules.compaction.is_some() && !rules.is_deleting => {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        DeletionCause::Import if !topic.accepts_imports() => return Err(ErrorCode::PolicyViolation),
+        DeletionCause::Client | DeletionCause::Import => {}
     }
 
     let id = partition.partition_id;

@@ -37,8 +37,10 @@ use crate::partitions::produce_queues::{
 use crate::requests::error_map;
 use crate::requests::partition_requests::{AppendOutcome, AppendRequest, BatchList, NO_STAMP, PartitionRef};
 use crate::shard::connection_memory::BodyGrant;
+use crate::shard::metadata_changes::confirm;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
+use crate::shard::topic_table::Route;
 
 /// Invalid records that the response to one request names. This bounds the memory for them, about 100 bytes each.
 const INVALID_RECORD_COUNT_MAX: usize = 16_384;
@@ -61,7 +63,10 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     parse: impl Fn(&[u8]) -> Result<BatchHeader, ErrorCode> + Copy + Send + 'static,
 ) {
     let state = &connection.state;
-    let routes = routes(state, batches.iter().map(|batch| batch.at)).await;
+    let mut routes = routes(state, batches.iter().map(|batch| batch.at)).await;
+    if routes.iter().flatten().any(|route| route.topic.is_mirror()) {
+        Box::pin(confirm_mirrors(connection, &batches, &mut routes)).await;
+    }
     assert_eq!(routes.len(), batches.len());
 
     let mut appends = connection.producing().appends();
@@ -136,6 +141,28 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
         checks.compressed.clear();
     }
     respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: checks.compressed });
+}
+
+/// Looks up mirrors again in up-to-date metadata, because a client does not retry the rejection, and this node may not
+/// have heard of a promotion yet (rule C1). If the metadata cannot be confirmed, they get a retriable error instead.
+async fn confirm_mirrors(connection: &Connection, batches: &[Batch], routes: &mut [Result<Route, ErrorCode>]) {
+    let state = &connection.state;
+    let mut is_confirmed = None;
+    for (batch, route) in batches.iter().zip(routes) {
+        pace().await;
+        let is_mirror = route.as_ref().is_ok_and(|route| route.topic.is_mirror());
+        if !is_mirror || connection.gate.check_topic(Operation::Write, batch.at.topic_id).is_err() {
+            continue;
+        }
+
+        if is_confirmed.is_none() {
+            is_confirmed = Some(confirm(state).await);
+        }
+        *route = match is_confirmed {
+            Some(true) => state.topics.route_for_client(batch.at),
+            _ => Err(ErrorCode::LeaderNotAvailable),
+        };
+    }
 }
 
 /// Appends a batch that a node has made to a partition of this shard, as for a producer with `acks=all`. Waits until
@@ -385,6 +412,9 @@ fn check(state: &ShardState, topic: &Topic, batch: &[u8]) -> Result<(), ErrorCod
     }
     if topic.is_restoring() {
         return Err(ErrorCode::TopicRestoring);
+    }
+    if topic.is_mirror() {
+        return Err(ErrorCode::TopicIsMirror);
     }
     if batch.len() > batch_bytes_max(state, topic) {
         return Err(ErrorCode::MessageTooLarge);

@@ -62,7 +62,8 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
             }
             let id = partition.partition_id;
             let mut keep = retention(topic.config.rules(), id, grace_ms);
-            if !state.applies_retention() {
+            // A mirror's log start follows its source (rule C3).
+            if !state.applies_retention() || topic.is_mirror() {
                 keep = Retention { bytes_max: None, age_ms_max: None, ..keep };
             }
             let is_due = match TieredRetention::of(state, &image, topic, partition, keep) {

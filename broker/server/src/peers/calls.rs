@@ -8,7 +8,8 @@ use std::time::Duration;
 use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
-use ouzel_protocol::native::RestoreGroupRequest;
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::{MirrorGroupOutcome, MirrorGroupRequest, RestoreGroupRequest};
 use ouzel_protocol::peer::{
     ArriveRequest, BatchBytes, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, CutResponse,
     DigestRequest, DigestResponse, DiskUse, FoundOffset, FrozenEnd, ListRequest, LoadShareRequest, LoadedShare,
@@ -295,4 +296,9 @@ calls! {
     /// Appends a batch if the log ends at a position. The response says whether it did (rule R2).
     82: AppendSchemas { end: SchemaLogPosition, batch: BatchBytes } -> bool,
         Control, Any, Coordinators, SCHEMA_CALL_WAIT;
+
+    // Mirrors, which need feature level 13. `coordinator` is a partition of `__consumer_offsets`.
+    /// Stores the offsets that a group has at the source of some mirrors.
+    90: MirrorGroup { coordinator: PartitionId, request: MirrorGroupRequest, holder: Holder } -> MirrorGroupOutcome,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
 }

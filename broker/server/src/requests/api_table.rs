@@ -115,10 +115,17 @@ pub(crate) fn of_kafka(api: ApiKey) -> (RequiredPermission, Class) {
 pub(crate) fn of_native(api: Api) -> RequiredPermission {
     match api {
         Api::Hello | Api::Control => RequiredPermission::Nothing,
-        Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic => RequiredPermission::Rows,
-        Api::Health => RequiredPermission::Cluster(Describe),
-        Api::Purge | Api::BeginRestore | Api::Import | Api::RestoreGroup | Api::FinishRestore => {
-            RequiredPermission::Cluster(Alter)
+        Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic | Api::DescribeMirrors => {
+            RequiredPermission::Rows
         }
+        Api::Health => RequiredPermission::Cluster(Describe),
+        Api::Purge
+        | Api::BeginRestore
+        | Api::Import
+        | Api::RestoreGroup
+        | Api::FinishRestore
+        | Api::AlterMirrors
+        | Api::MirrorGroup
+        | Api::ImportMany => RequiredPermission::Cluster(Alter),
     }
 }

@@ -6,8 +6,9 @@ use std::net::SocketAddr;
 
 use ouzel_broker_core::{Command, ConfigOrigin, Decommission, MetadataImage};
 use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::MirrorChange;
 use ouzel_protocol::units::counted;
-use ouzel_protocol::{ErrorCode, PartitionId};
+use ouzel_protocol::{ErrorCode, PartitionId, TopicId};
 
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::security::audit::AuditLine;
@@ -104,6 +105,7 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
             Some(topic) => format!("finish the restore of topic {}", topic.name),
             None => format!("finish the restore of topic {topic_id}"),
         },
+        Command::AlterMirrors { change, .. } => mirror_change_in_words(change, image),
         Command::DeleteTopic { name } => format!("delete topic {name}"),
         Command::DeleteTopicById { topic_id } => match image.topic(*topic_id) {
             Some(topic) => format!("delete topic {}", topic.name),
@@ -156,6 +158,23 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         Command::AlterAccess { change } => change.to_string(),
         // No client sends the other commands.
         other => format!("{other:?}"),
+    }
+}
+
+fn mirror_change_in_words(change: &MirrorChange, image: &MetadataImage) -> String {
+    let name = |id: &TopicId| image.topic(*id).map_or_else(|| id.to_string(), |topic| topic.name.clone());
+    let names = |ids: &[TopicId]| Vec::from_iter(ids.iter().map(name)).join(", ");
+    match change {
+        MirrorChange::Create { name, partitions, source } => {
+            format!("create mirror {name} of cluster {}, {}", source.cluster_id, counted(partitions, "partition"))
+        }
+        MirrorChange::Adopt { topic_id, source, .. } => {
+            format!("adopt topic {} as a mirror of cluster {}", name(topic_id), source.cluster_id)
+        }
+        MirrorChange::FinishAdoption { topic_id } => format!("finish the adoption of topic {}", name(topic_id)),
+        MirrorChange::Report { reports } => format!("report on {}", counted(reports.len(), "mirror")),
+        MirrorChange::FenceGroups { topic_ids } => format!("fence the groups of mirrors {}", names(topic_ids)),
+        MirrorChange::Promote { topic_ids } => format!("promote mirrors {}", names(topic_ids)),
     }
 }
 

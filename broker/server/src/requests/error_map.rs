@@ -108,6 +108,7 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
             KafkaError::LEADER_NOT_AVAILABLE
         }
         ErrorCode::MissingKey => KafkaError::INVALID_RECORD,
+        ErrorCode::TopicIsMirror => KafkaError::POLICY_VIOLATION,
         ErrorCode::TlsRequired => KafkaError::SASL_AUTHENTICATION_FAILED,
         ErrorCode::Unknown => KafkaError::UNKNOWN_SERVER_ERROR,
         code if code.is_storage_error() => KafkaError::KAFKA_STORAGE_ERROR,
@@ -208,6 +209,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::UnknownUser { .. } => ErrorCode::ResourceNotFound,
         MetadataError::InvalidAccess { .. }
         | MetadataError::InvalidGroupId { .. }
+        | MetadataError::InvalidMirror { .. }
         | MetadataError::InvalidRestore { .. } => ErrorCode::InvalidRequest,
         MetadataError::UnknownNode { .. } => ErrorCode::UnknownNode,
         MetadataError::LimitReached { .. }
@@ -365,6 +367,7 @@ mod tests {
             E::InvalidUser { .. } => E::InvalidUser { detail: String::new() }, false;
             E::UnknownUser { .. } => E::UnknownUser { user: String::new() }, false;
             E::InvalidRestore { .. } => E::InvalidRestore { detail: "" }, false;
+            E::InvalidMirror { .. } => E::InvalidMirror { topic: name(), detail: "" }, false;
             E::InvalidAccess { .. } => E::InvalidAccess { detail: String::new() }, false;
             E::NodeNeeded { .. } => E::NodeNeeded { node: NodeId(0), detail: name() }, false;
             E::LevelTooOld { .. } => E::LevelTooOld { level: 1.into() }, false;

@@ -13,6 +13,7 @@ use ouzel_protocol::access::{
     ADMIN_USER, ANONYMOUS_USER, Operation, Operations, ResourceType, TOKEN_USER, USER_PREFIX,
 };
 use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::{MirrorDescription, MirrorProblemKind};
 use ouzel_security::server::login::Identity;
 
 use crate::security::audit::AuditLine;
@@ -196,6 +197,20 @@ impl Authorizer {
     /// Returns whether the client may know of a topic.
     pub fn sees_topic(&self, name: &str) -> bool {
         self.allows(Operation::Describe, Resource::topic(name))
+    }
+
+    /// Returns as much of a mirror as this client may see. Some problems name groups, users and subjects that have
+    /// nothing to do with the topic, so their text needs the right to describe the cluster.
+    pub fn view_of_mirror(&self, mut mirror: MirrorDescription) -> Option<MirrorDescription> {
+        use MirrorProblemKind::{Access, Group, Schema};
+
+        if !self.allows(Operation::Describe, Resource::CLUSTER) {
+            let problems = mirror.report.problems.iter_mut();
+            for problem in problems.filter(|problem| matches!(problem.kind, Access | Group | Schema)) {
+                "the details need the right to describe the cluster".clone_into(&mut problem.text);
+            }
+        }
+        self.sees_topic(&mirror.name).then_some(mirror)
     }
 
     /// Returns all operations that the client may do with a resource.

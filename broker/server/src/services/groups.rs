@@ -6,6 +6,7 @@ mod describe;
 pub(crate) mod errors;
 mod list;
 mod machine;
+mod mirroring;
 mod records;
 mod restoring;
 mod share_calls;
@@ -47,6 +48,7 @@ impl Groups {
         state.routes.add(&groups, Self::store_share);
         state.routes.add(&groups, Self::find_offset);
         state.routes.add(&groups, Self::restore_here);
+        state.routes.add(&groups, Self::mirror_here);
         tasks.spawn(Rc::clone(&groups).resume_dead_letters());
         groups
     }

@@ -92,7 +92,9 @@ impl PendingChanges {
         let mut record = self.image.propose_without(command, down)?;
         self.image.check_memory(&record, topic_bytes_max)?;
         // The epochs of a deleted topic of this name included the terms of its sets (rule G10).
-        if let Record::TopicCreated { leader_epoch, .. } | Record::TopicAltered { leader_epoch, .. } = &mut record
+        if let Record::TopicCreated { leader_epoch, .. }
+        | Record::MirrorCreated { leader_epoch, .. }
+        | Record::TopicAltered { leader_epoch, .. } = &mut record
             && leader_epoch.0 > 0
             && !Mutation::EpochWithoutTerms.is_active()
         {
@@ -237,8 +239,9 @@ impl Controller {
         self.store(&records).await?;
         let old = self.image.clone();
         self.adopt(image).await;
-        // Tiers change every few seconds.
-        if !records.iter().all(|record| matches!(record, Record::TiersChanged { .. })) {
+        // Tiers and the reports of mirrors change every few seconds.
+        if !records.iter().all(|record| matches!(record, Record::TiersChanged { .. } | Record::MirrorsReported { .. }))
+        {
             tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
         }
         config_warnings::log_changes(&records, &self.image);
@@ -266,8 +269,8 @@ impl Controller {
         let room = self.log.make_room(ROOM_FOR_FREEING_BYTES).await;
         let mut decided = Vec::new();
         for command in commands {
-            match (&command, &room) {
-                (Command::CreateTopic { .. } | Command::BeginRestore { .. }, Err(error)) => {
+            match &room {
+                Err(error) if command.new_topic().is_some() || command.is_mirror_report() => {
                     decided.push(Err(ProposeError::Log(error.clone())));
                 }
                 _ => decided
@@ -318,7 +321,8 @@ fn changed_topics(records: &[Record], image: &MetadataImage) -> Arc<[TopicId]> {
     let of_elected = rescued.filter_map(|(id, _)| Some(image.locate(*id)?.0.topic_id));
     // The image does not contain deleted topics, only the records do.
     let named = records.iter().flat_map(|record| record.replaced_ids().into_iter().flatten().chain(record.topic_id()));
-    named.chain(of_elected).chain(of_all.into_iter().flatten()).collect()
+    let mirrors = records.iter().flat_map(Record::mirror_states).map(|(topic_id, _)| *topic_id);
+    named.chain(mirrors).chain(of_elected).chain(of_all.into_iter().flatten()).collect()
 }
 
 fn shortfall_of(record: &Record, shortfalls: &[Shortfall]) -> String {
@@ -365,6 +369,11 @@ fn record_in_words(record: &Record) -> String {
             format!("topic {topic_id} restored")
         }
         Record::RestoreChanged { topic_id, .. } => format!("the restore of topic {topic_id} may skip records"),
+        Record::MirrorCreated { name, topic_id, partitions, .. } => {
+            format!("mirror {name} ({topic_id}) created with {}", counted(partitions.len(), "partition"))
+        }
+        Record::MirrorsChanged { states } => Record::mirror_states_in_words(states),
+        Record::MirrorsReported { reports } => format!("{} reported", counted(reports.len(), "mirror")),
         Record::FinalOffsetsReported { offsets } => format!("{} ended", counted(offsets.len(), "deleted partition")),
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),

@@ -15,14 +15,10 @@ const ALL_NODES_WAIT: Duration = Duration::from_secs(10);
 
 /// Refuses a command that must wait for more nodes. Clients retry at the error, and know that nothing was changed.
 pub(crate) fn check(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
-    let (Command::CreateTopic { name, replication_factor, .. }
-    | Command::BeginRestore { name, replication_factor, .. }) = command
-    else {
-        return Ok(());
-    };
+    let Some((name, replication_factor)) = command.new_topic() else { return Ok(()) };
     let image = state.topics.image();
     let awaited =
-        image.nodes_awaited(name, *replication_factor, due(state)).filter(|_| image.topic_named(name).is_none());
+        image.nodes_awaited(name, replication_factor, due(state)).filter(|_| image.topic_named(name).is_none());
     let Some(awaited) = awaited else { return Ok(()) };
     let message = format!(
         "the cluster is still forming: the topic needs {awaited} nodes and has {} so far; start the others, or specify \

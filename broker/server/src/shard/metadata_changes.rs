@@ -171,6 +171,11 @@ pub(crate) async fn catch_up(state: &ShardState) -> bool {
     propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()
 }
 
+/// Does the same as [`catch_up`], but shares the work with the other callers on this shard.
+pub(crate) async fn confirm(state: &ShardState) -> bool {
+    state.topics.confirmations.share(catch_up(state)).await
+}
+
 /// Returns the partition of `__transaction_state` whose leader coordinates a producer's transactions.
 pub(crate) async fn transaction_coordinator(
     state: &ShardState,

@@ -21,6 +21,7 @@ use ouzel_storage::{AssignmentEpoch, PartitionConfig, Proof, Store};
 use crate::config::setup::ShardSetup;
 use crate::limits;
 use crate::requests::partition_requests::PartitionRef;
+use crate::shard::confirmations::Confirmations;
 use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
 use crate::shard::leaving::LeavingReplicas;
@@ -45,6 +46,7 @@ pub(crate) struct TopicTable {
     pub(crate) leaving: LeavingReplicas,
     pub(crate) set_aside: SetAsideList,
     pub(crate) short_logs: ShortLogs,
+    pub(crate) confirmations: Confirmations,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
     /// Signals that this node has lost a leadership, or that a partition was frozen.
@@ -77,6 +79,7 @@ impl TopicTable {
             leaving: LeavingReplicas::default(),
             set_aside: SetAsideList::default(),
             short_logs: ShortLogs::default(),
+            confirmations: Confirmations::default(),
             changed,
             resigned,
         }
@@ -228,6 +231,15 @@ impl TopicTable {
         let image = self.image.borrow();
         let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         Ok((self.owned_of(topic, at)?, Arc::clone(topic)))
+    }
+
+    /// Returns the partition as [`owned`](Self::owned) does, for a producer's batch. The topic may have been adopted as
+    /// a mirror since the batch was checked.
+    pub(crate) fn owned_for_producer(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
+        let image = self.image.borrow();
+        let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        let partition = self.owned_of(topic, at)?;
+        if topic.is_mirror() { Err(ErrorCode::TopicIsMirror) } else { Ok(partition) }
     }
 
     /// Checks after a wait that this shard still owns a partition, in the same leader epoch (rule Q3).
@@ -475,8 +487,8 @@ pub(crate) fn partition_config(
         durability: if rules.durability == Durability::Replicated { Durability::Disk } else { rules.durability },
         flush_interval_ms: rules.flush_interval_ms,
         segment_bytes: rules.segment_bytes_max(),
-        // The limit may have been lowered after the restored batches were produced.
-        batch_bytes_max: if topic.is_restoring() { u32::MAX } else { rules.message_bytes_max },
+        // The limit may have been lowered after the imported batches were produced.
+        batch_bytes_max: if topic.accepts_imports() { u32::MAX } else { rules.message_bytes_max },
         is_repairable: partition.set.is_some() || image.is_arriving(partition, node) || rules.accepts_loss,
     }
 }

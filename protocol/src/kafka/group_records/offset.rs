@@ -19,7 +19,7 @@ structures! {
     OffsetCommitValue<'a> {
         /// Next offset to read.
         offset: i64 => 0..;
-        /// Leader epoch of the last record that was read; -1 for none.
+        /// Leader epoch of the last record that was read; -1 for none, or [`Self::COPIED_EPOCH`].
         leader_epoch: i32 => 3.., default -1, ignorable true;
         metadata: &'a str => 0..;
         /// Time of the commit, in ms of the wall clock.
@@ -29,6 +29,11 @@ structures! {
         /// Id of the topic; all zeros if the client did not know it.
         topic_id: TopicId => 4.., tag 0, ignorable true;
     }
+}
+
+impl OffsetCommitValue<'_> {
+    /// The leader epoch that marks an offset from a mirror's copier. Clients see it as -1, and cannot commit it.
+    pub const COPIED_EPOCH: i32 = -2;
 }
 
 impl<'a> Value<'a> for OffsetCommitValue<'a> {

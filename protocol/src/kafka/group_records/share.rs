@@ -35,6 +35,8 @@ structures! {
     ShareTopicValue {
         /// Later partitions start at their beginning (rule S6).
         partition_count: i32 => 0..;
+        /// Whether a mirror's copier may replace the start offsets. Only mirrors set it, so it needs feature level 13.
+        is_copied: bool => 0.., tag 0;
     }
 
     /// The key of a share partition.

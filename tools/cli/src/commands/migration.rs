@@ -46,19 +46,26 @@ Examples:
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kafka").required(true).multiple(true).args(["source", "source_profile"]))]
 pub(crate) struct MigrationCheckArgs {
-    /// Kafka brokers that you are migrating from, separated by commas
-    #[arg(long, value_name = "HOST:PORT")]
-    source: Option<String>,
-    /// Connect to Kafka with this profile's brokers, TLS and credentials; the other authentication flags apply to ouzel
-    #[arg(long, value_name = "PROFILE")]
-    source_profile: Option<String>,
+    #[command(flatten)]
+    source: SourceArgs,
     #[command(flatten)]
     check: CheckArgs,
 }
 
+/// The cluster that is copied from.
+#[derive(Debug, Args)]
+pub(crate) struct SourceArgs {
+    /// Kafka brokers of the cluster that is copied from, separated by commas
+    #[arg(long, value_name = "HOST:PORT")]
+    source: Option<String>,
+    /// Connect to the source with this profile's brokers, TLS and credentials; the other flags apply to --bootstrap
+    #[arg(long, value_name = "PROFILE")]
+    source_profile: Option<String>,
+}
+
 /// Runs the check and prints its report. Fails unless the switch is safe.
 pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
-    let (kafka, ouzel) = (kafka(args)?, ouzel(broker)?);
+    let (kafka, ouzel) = (args.source.target()?, ouzel_target(broker)?);
     let bar = ProgressBar::new_spinner();
     bar.enable_steady_tick(TICK);
     let (prints_lines, mut printed_at) = (!json && !std::io::stderr().is_terminal(), Instant::now());
@@ -78,16 +85,19 @@ pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &Bro
     printed
 }
 
-/// Returns the source. It never gets a login from the flags or the environment, because those are ouzel's.
-fn kafka(args: &MigrationCheckArgs) -> Result<Target> {
-    let (stored, login) = args.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
-    let named = args.source.clone().or(stored).context("the source profile has no address; add --source")?;
-    let bootstrap = with_port(&named, KAFKA_PORT);
-    let security = login.security().context("the source profile has no usable credentials")?;
-    Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
+impl SourceArgs {
+    /// Returns the source. It never gets a login from the flags or the environment, because those are ouzel's.
+    pub(crate) fn target(&self) -> Result<Target> {
+        let (stored, login) = self.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
+        let named = self.source.clone().or(stored).context("the source profile has no address; add --source")?;
+        let bootstrap = with_port(&named, KAFKA_PORT);
+        let security = login.security().context("the source profile has no usable credentials")?;
+        Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
+    }
 }
 
-fn ouzel(broker: &BrokerArgs) -> Result<Target> {
+/// Returns the Kafka port of this cluster.
+pub(crate) fn ouzel_target(broker: &BrokerArgs) -> Result<Target> {
     let chosen = broker.target()?;
     let bootstrap = chosen.kafka_address().to_owned();
     Ok(Target {

@@ -122,13 +122,16 @@ async fn list(admin: &Admin, json: bool) -> Result<()> {
                 "partitions": topic.partitions,
                 "replicas": topic.replicas,
                 "health": topic.state(),
+                "mirror": topic.topic_state == TopicState::Mirror,
             })
         };
         return print_json(&json!({ "topics": topics.iter().map(row).collect::<Value>() }));
     }
     let rows = topics.iter().map(|topic| {
         let TopicHealth { name, partitions, replicas, topic_id, .. } = topic;
-        vec![name.clone(), partitions.to_string(), replicas.to_string(), topic.state().to_owned(), topic_id.to_string()]
+        let mirror = if topic.topic_state == TopicState::Mirror { " (mirror)" } else { "" };
+        let health = format!("{}{mirror}", topic.state());
+        vec![name.clone(), partitions.to_string(), replicas.to_string(), health, topic_id.to_string()]
     });
     print_line(&table(&["topic", "partitions", "replicas", "health", "id"], &[1, 2], rows))
 }
@@ -140,7 +143,14 @@ async fn list_without_health(admin: &Admin, json: bool) -> Result<()> {
     if json {
         let rows = topics.iter().map(|(name, id, partitions)| {
             let id = id.to_string();
-            json!({ "topic": name, "topic_id": id, "partitions": partitions, "replicas": null, "health": null })
+            json!({
+                "topic": name,
+                "topic_id": id,
+                "partitions": partitions,
+                "replicas": null,
+                "health": null,
+                "mirror": null,
+            })
         });
         return print_json(&json!({ "topics": rows.collect::<Value>() }));
     }
@@ -265,6 +275,9 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     if topic.is_restoring() {
         partitions += "\n\nthe topic is being restored, so clients cannot use it yet; if `ouzel backup restore` was \
                        interrupted, run it again";
+    }
+    if topic.state == TopicState::Mirror {
+        partitions += "\n\nthe topic is a read-only mirror, and its retention is paused; see `ouzel mirror status`";
     }
     if topic.configs.is_empty() {
         let hidden = "you need the describe-configs permission to see the configuration";
@@ -416,6 +429,7 @@ fn as_json(
         "topic": topic.name,
         "topic_id": topic.topic_id.to_string(),
         "restoring": topic.is_restoring(),
+        "mirror": topic.state == TopicState::Mirror,
         "configs": configs,
         "warnings": warnings,
         "partitions": partitions,

@@ -25,6 +25,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
         .or_else(|| responses_of_records(target))
         .or_else(|| responses_of_topics(target))
         .or_else(|| of_restores(target))
+        .or_else(|| of_mirrors(target))
 }
 
 fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
@@ -233,6 +234,45 @@ fn of_restores(target: &str) -> Option<Vec<Vec<u8>>> {
             topic_id: TOPIC,
             gaps: vec![OffsetGap { partition: PARTITION, start: Offset(5), end: Offset(9) }],
         }],
+        _ => return None,
+    })
+}
+
+fn of_mirrors(target: &str) -> Option<Vec<Vec<u8>>> {
+    let source = MirrorSource { cluster_id: "kafka".into(), topic_id: TOPIC };
+    let problems = vec![MirrorProblem { kind: MirrorProblemKind::Lost, partition: Some(PARTITION), text: "p".into() }];
+    let report = MirrorReport { reported_ms: 2, synced_ms: 1, lag: 9, problems };
+    Some(match target {
+        "describe-mirrors-response" => {
+            let phase = MirrorPhase::Following;
+            let state = MirrorState { source, phase, group_epoch: 1, promotion: 0, adopted_promotion: 7 };
+            let mirror = MirrorDescription { name: "orders".into(), topic_id: TOPIC, partitions: 4, state, report };
+            encoded![DescribeMirrorsResponse { mirrors: vec![mirror] }]
+        }
+        "alter-mirrors-request" => encoded![
+            AlterMirrorsRequest { change: MirrorChange::Create { name: "orders".into(), partitions: 4, source } },
+            AlterMirrorsRequest { change: MirrorChange::Report { reports: vec![(TOPIC, report)] } },
+        ],
+        "mirror-group-request" => {
+            let offsets = vec![RestoredOffset { partition: PARTITION, offset: Offset(9), metadata: "m".into() }];
+            let topics = vec![MirroredTopic { topic_id: TOPIC, group_epoch: 1, offsets }];
+            encoded![MirrorGroupRequest { group: "billing".into(), is_share_group: false, takes_over: true, topics }]
+        }
+        "mirror-group-response" => encoded![MirrorGroupResponse { outcome: MirrorGroupOutcome::HasMembers }],
+        "import-many-request" => encoded![ImportManyRequest {
+            imports: vec![ImportRequest {
+                topic_id: TOPIC,
+                partition: PARTITION,
+                previous_end: Offset(9),
+                log_start: Offset(5),
+                batches: Bytes::new(),
+            }],
+        }],
+        "import-many-response" => {
+            let response = Some(ImportResponse { is_appended: true, log_end: Offset(9) });
+            let result = ImportResult { error: ErrorCode::None, message: String::new(), response };
+            encoded![ImportManyResponse { results: vec![result] }]
+        }
         _ => return None,
     })
 }

@@ -50,11 +50,21 @@ bodies! {
     restore_group_request: exact(RestoreGroupRequest);
     restore_group_response: exact(RestoreGroupResponse);
     finish_restore_request: exact(FinishRestoreRequest);
+    describe_mirrors_response: settles(DescribeMirrorsResponse);
+    alter_mirrors_request: settles(AlterMirrorsRequest);
+    mirror_group_request: exact(MirrorGroupRequest);
+    mirror_group_response: exact(MirrorGroupResponse);
+    import_many_response: settles(ImportManyResponse);
     error_response: settles(ErrorResponse);
 }
 
 pub(super) fn produce_request(bytes: &[u8]) -> bool {
     exact(Heap::MESSAGE, bytes, |bytes| ProduceRequest::decode(Bytes::copy_from_slice(bytes)), ProduceRequest::encode)
+}
+
+pub(super) fn import_many_request(bytes: &[u8]) -> bool {
+    let decode = |bytes: &[u8]| ImportManyRequest::decode(&Bytes::copy_from_slice(bytes));
+    exact(Heap::MESSAGE, bytes, decode, ImportManyRequest::encode)
 }
 
 pub(super) fn import_request(bytes: &[u8]) -> bool {

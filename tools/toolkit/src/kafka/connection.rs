@@ -24,9 +24,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The start of a fetch response that holds its header and its throttle time. No fetch response is shorter.
 const FETCH_HEAD_BYTES: usize = 12;
 
+/// The first version of Fetch that names topics by id.
+const FETCH_BY_TOPIC_ID: i16 = 13;
+
 /// The usable versions of each API: those with batches of magic 2, with the names of topics instead of their ids, and
 /// with one group in a request. Share groups have only ids.
-const VERSIONS: [(ApiKey, RangeInclusive<i16>); 24] = [
+const VERSIONS: [(ApiKey, RangeInclusive<i16>); 25] = [
     (ApiKey::ApiVersions, 3..=3),
     (ApiKey::Produce, 3..=11),
     (ApiKey::Fetch, 4..=12),
@@ -49,6 +52,7 @@ const VERSIONS: [(ApiKey, RangeInclusive<i16>); 24] = [
     (ApiKey::IncrementalAlterConfigs, 0..=1),
     (ApiKey::DeleteGroups, 0..=2),
     (ApiKey::ShareGroupHeartbeat, 1..=1),
+    (ApiKey::DescribeShareGroupOffsets, 0..=1),
     (ApiKey::ShareFetch, 1..=2),
     (ApiKey::ShareAcknowledge, 1..=2),
 ];
@@ -79,6 +83,7 @@ pub struct Requests {
     offered: Vec<ApiVersion>,
     client_id: &'static str,
     correlation_id: i32,
+    fetches_by_topic_id: bool,
 }
 
 /// The receiving half of a connection.
@@ -119,7 +124,14 @@ impl Connection {
         let OpenKafkaStream { stream, versions } = OpenKafkaStream::connect(address, &config).await?;
         let (reader, writer) = split(stream);
         Ok(Connection {
-            requests: Requests { address: address.clone(), writer, offered: versions, client_id, correlation_id: 0 },
+            requests: Requests {
+                address: address.clone(),
+                writer,
+                offered: versions,
+                client_id,
+                correlation_id: 0,
+                fetches_by_topic_id: false,
+            },
             responses: Responses { address: address.clone(), reader },
         })
     }
@@ -135,13 +147,25 @@ impl Connection {
 impl Requests {
     /// Returns the frame of a request, which must be sent next. `bytes` estimates its size.
     pub fn encode<'a, M: Message<'a>>(&mut self, request: &M, bytes: usize) -> Result<(SentRequest, Bytes), RunError> {
-        let version = newest_common_version(M::API, &self.offered)
-            .ok_or_else(|| RunError::Version { address: self.address.clone(), api: M::API })?;
+        let has_topic_ids = |theirs: &ApiVersion| {
+            theirs.api_key == ApiKey::Fetch.to_wire()
+                && (theirs.min_version..=theirs.max_version).contains(&FETCH_BY_TOPIC_ID)
+        };
+        let is_by_topic_id =
+            M::API == ApiKey::Fetch && self.fetches_by_topic_id && self.offered.iter().any(has_topic_ids);
+        let version =
+            if is_by_topic_id { Some(FETCH_BY_TOPIC_ID) } else { newest_common_version(M::API, &self.offered) };
+        let version = version.ok_or_else(|| RunError::Version { address: self.address.clone(), api: M::API })?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let mut frame = Vec::with_capacity(bytes);
         append_request(&mut frame, version, self.correlation_id, Some(self.client_id), request)
             .map_err(|error| RunError::Flags { problem: format!("{error}; check --config") })?;
         Ok((SentRequest { version, correlation_id: self.correlation_id }, frame.into()))
+    }
+
+    /// Sets whether fetches name their topics by id if the broker supports that. They must then have both.
+    pub fn fetch_by_topic_id(&mut self, is_wanted: bool) {
+        self.fetches_by_topic_id = is_wanted;
     }
 
     /// Sends a frame. Not cancel-safe.

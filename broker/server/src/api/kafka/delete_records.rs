@@ -17,6 +17,7 @@ use crate::partitions::owners::of_owners;
 use crate::requests::change_log::Requester;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
+use crate::requests::wire_protocol::WireProtocol;
 
 /// Offset that stands for the high watermark, and so for all records.
 const HIGH_WATERMARK: i64 = -1;
@@ -54,7 +55,14 @@ pub(super) async fn handle(
             .map(|(partition, outcome)| DeleteRecordsPartitionResponse {
                 partition_index: partition.partition_index,
                 low_watermark: outcome.map_or(-1, |start| i64::try_from(start.0).unwrap_or(i64::MAX)),
-                error_code: outcome.err().map_or(KafkaError::NONE, error_map::of_partition),
+                error_code: match outcome {
+                    Ok(_) => KafkaError::NONE,
+                    // The response has no message, and Kafka's code would look like the one for a compacted topic.
+                    Err(code @ ErrorCode::TopicIsMirror) if connection.protocol == WireProtocol::Native => {
+                        KafkaError(code.to_wire().cast_signed())
+                    }
+                    Err(code) => error_map::of_partition(code),
+                },
             })
             .collect(),
     });

@@ -29,6 +29,7 @@ use crate::requests::paced::Paced;
 use crate::services::coordinators::partition_of;
 use crate::services::groups::{ensure_offsets_topic, offsets_topic};
 use crate::services::transactions::{TransactionError, ensure_topic};
+use crate::shard::metadata_changes::confirm;
 
 /// First version of InitProducerId with PRODUCER_FENCED.
 const INIT_FENCED_FROM: i16 = 4;
@@ -81,8 +82,19 @@ pub(super) async fn add_partitions(
         names::look_up(&connection.state, body.topics.iter().map(|topic| topic.name)).await;
     }
     let mut found = Vec::new();
+    let mut is_confirmed = None;
     for topic in &body.topics {
-        let known = allowed.and_then(|()| writable(connection, topic.name));
+        let find = || allowed.and_then(|()| writable(connection, topic.name));
+        // This node may not have heard of a promotion yet (rule C1).
+        if is_confirmed.is_none() && find().is_ok_and(|topic| topic.is_mirror()) {
+            is_confirmed = Some(Box::pin(confirm(&connection.state)).await);
+        }
+        let known = match find() {
+            Ok(topic) if !topic.is_mirror() => Ok(topic),
+            Ok(_) if is_confirmed == Some(true) => Err(error_map::kafka(ErrorCode::TopicIsMirror)),
+            Ok(_) => Err(KafkaError::COORDINATOR_NOT_AVAILABLE),
+            Err(error) => Err(error),
+        };
         let id_of = |index: i32| {
             let partition = known.as_ref().map_err(|error| *error)?.partition(PartitionIndex(index.cast_unsigned()));
             partition.map(|partition| partition.partition_id).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)

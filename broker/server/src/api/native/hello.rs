@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{
-    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, FEATURE_TRANSACTIONS, HelloRequest,
-    HelloResponse, PROTOCOL_VERSION, response_frame,
+    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_MIRRORS, FEATURE_TIERS, FEATURE_TRANSACTIONS,
+    HelloRequest, HelloResponse, PROTOCOL_VERSION, response_frame,
 };
 
 use crate::api::native::connection::NativeConnection;
@@ -39,7 +39,7 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
         connection.refuse(&request.header, ErrorCode::TlsRequired, message, request.resources);
         return Ok(false);
     }
-    let features = hello.features & (FEATURE_FOLLOWER_READS | FEATURE_TIERS) | FEATURE_TRANSACTIONS;
+    let features = hello.features & (FEATURE_FOLLOWER_READS | FEATURE_TIERS) | FEATURE_TRANSACTIONS | FEATURE_MIRRORS;
     connection.knows_tiers.set(features & FEATURE_TIERS != 0);
     if features & FEATURE_FOLLOWER_READS != 0 {
         connection.rack.set(ClientRack::own(state));

@@ -21,7 +21,7 @@ use crate::requests::change_log::Requester;
 use crate::shard::metadata_changes::{change, refresh};
 
 /// The largest request without records. It has room for a share partition with the most unfinished records.
-const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(super) const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// How long a restore waits for leaders to report the final offsets of a topic that has only just been deleted.
 const FINAL_OFFSET_WAIT: Duration = Duration::from_secs(3);
 
@@ -106,12 +106,12 @@ async fn propose(connection: &NativeConnection, command: Command) -> CallResult<
     outcome.map(drop).map_err(|(code, message)| CallError::new(code, message))
 }
 
-fn requester(connection: &NativeConnection) -> Requester {
+pub(super) fn requester(connection: &NativeConnection) -> Requester {
     let authorizer = connection.gate.authorizer();
     Requester::new(connection.peer, connection.protocol.into(), &authorizer.client_id).authorized_by(&authorizer)
 }
 
-fn respond(connection: &NativeConnection, request: Request, outcome: CallResult<impl Field>) {
+pub(super) fn respond(connection: &NativeConnection, request: Request, outcome: CallResult<impl Field>) {
     let Request { header, resources, .. } = request;
     match outcome {
         Ok(response) => {

@@ -30,6 +30,10 @@ impl RecordLog<'_> {
         let state = self.state;
         let reservation = PartitionLeader::find(state, request.at)?.reserve(state, request.batch.len()).await?;
         let partition = self.leader().check_leader()?;
+        // A transaction that was open when its topic became a mirror still needs its marker.
+        if !request.header.is_control() {
+            state.topics.owned_for_producer(request.at)?;
+        }
         PartitionLeader::of(state, request.at, partition)?.try_append(state, reservation, request.checked(), taken)
     }
 }

@@ -101,6 +101,10 @@ impl<'s> Targets<'s> {
         }
 
         let Ok((partition, topic)) = state.topics.led_by_node(at) else { return false };
+        // The general path first makes sure that the mirror hasn't been promoted.
+        if topic.is_mirror() {
+            return false;
+        }
         let Some(range) = range_in(body, batch) else { return false };
         let owner = if partition.shard == state.index {
             let Ok(leader) = PartitionLeader::of(state, at, partition) else { return false };

@@ -65,9 +65,10 @@ fn offset_key<'a>(group_id: &'a GroupId, topic: &'a TopicName, partition: Partit
 }
 
 fn offset_value(commit: &CommittedOffset) -> OffsetCommitValue<'_> {
+    let leader_epoch = commit.leader_epoch.and_then(|epoch| i32::try_from(epoch.0).ok()).unwrap_or(-1);
     OffsetCommitValue {
         offset: commit.offset,
-        leader_epoch: commit.leader_epoch.and_then(|epoch| i32::try_from(epoch.0).ok()).unwrap_or(-1),
+        leader_epoch: if commit.is_copied { OffsetCommitValue::COPIED_EPOCH } else { leader_epoch },
         metadata: &commit.metadata,
         commit_timestamp: commit.committed_at.0,
         expire_timestamp: commit.expires_at.map_or(-1, |at| at.0),
@@ -83,6 +84,7 @@ fn committed(value: &OffsetCommitValue<'_>) -> CommittedOffset {
         committed_at: WallMs(value.commit_timestamp),
         expires_at: (value.expire_timestamp >= 0).then_some(WallMs(value.expire_timestamp)),
         topic_id: Some(value.topic_id).filter(|id| *id != TopicId(0)),
+        is_copied: value.leader_epoch == OffsetCommitValue::COPIED_EPOCH,
     }
 }
 

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::{StreamExt, stream};
-use ouzel_groups::{Effects, GroupCoordinator, TicketError, TopicPartition};
+use ouzel_groups::{Effects, GroupCoordinator, ShareStarts, TicketError, TopicPartition};
 use ouzel_protocol::peer::{Caller, FoundOffset, LoadedShare};
-use ouzel_protocol::{ErrorCode, IsolationLevel, MetadataVersion, OffsetSpec, PartitionId};
+use ouzel_protocol::{ErrorCode, IsolationLevel, MetadataVersion, Offset, OffsetSpec, PartitionId};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
 use super::{Groups, errors};
@@ -16,6 +17,7 @@ use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::partitions::owner;
 use crate::peers::call::CallResult;
 use crate::peers::calls::{FindOffset, LoadShare, ResumeDeadLetters, StoreShare};
+use crate::requests::paced::Paced;
 use crate::requests::partition_requests::{LogPoint, PartitionRef};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::{catch_up, refresh};
@@ -63,6 +65,24 @@ impl Groups {
         let is_confirmed = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, catch_up(state)).await.ok()?;
         refresh(state).await;
         is_confirmed.then(|| state.topics.version())
+    }
+
+    /// Turns offsets into the starts of a share group, leaving out the partitions whose leaders do not respond in time.
+    ///
+    /// Loading a state truncates it at the end of its leader epoch, so a start offset needs the current epoch and
+    /// cannot be past the end of the log.
+    pub(crate) async fn look_up_starts(&self, offsets: &BTreeMap<TopicPartition, Offset>) -> ShareStarts {
+        let begun = self.state.shard.now();
+        let all_at = |spec: OffsetSpec| offsets.keys().map(move |at| (*at, spec));
+        let look_up = |spec| self.look_up_offsets(all_at(spec), begun);
+        let (mut starts, log_starts) = join(look_up(OffsetSpec::Latest), look_up(OffsetSpec::Earliest)).await;
+        let clamped = starts.iter_mut().for_each_paced(|(at, start)| {
+            // Offsets below the log's start would count as expired jobs.
+            let log_start = log_starts.get(at).map_or(Offset::ZERO, |found| found.offset);
+            start.offset = offsets[at].max(log_start).min(start.offset);
+        });
+        clamped.await;
+        starts
     }
 
     /// Looks up offsets at their leaders, for a request that has begun its lookups at `begun`. Leaves out the

@@ -155,7 +155,8 @@ impl Expiry {
 
             let untiered_bytes = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| size.bytes_min);
             let mut keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
-            if !state.applies_retention() {
+            // A mirror's log start follows its source (rule C3).
+            if !state.applies_retention() || topic.is_mirror() {
                 keep = ChunkRetention { bytes_max: None, since_ms: None, ..keep };
             }
 

@@ -13,6 +13,7 @@ use ouzel_protocol::{ErrorCode, PartitionId, ProducerId};
 
 use super::Transactions;
 use super::group_log::GroupLog;
+use crate::partitions::leader::PartitionLeader;
 use crate::partitions::log::{PartitionLog, ongoing_transactions};
 use crate::partitions::owner::parked::RecordLog;
 use crate::peers::call::CallResult;
@@ -97,9 +98,10 @@ impl Transactions {
             };
         }
 
-        // A producer may have added a topic that is being restored, but a marker would take a restored record's offset.
-        if topic.is_restoring() && !PartitionLog::new(state, id).has_ongoing_transaction(producer) {
-            return Ok(());
+        // A producer may have added such a topic, but a marker would take the offset of an imported record. An earlier
+        // attempt may have appended a marker that was needed, so the log must still be durable.
+        if topic.accepts_imports() && !PartitionLog::new(state, id).has_ongoing_transaction(producer) {
+            return PartitionLeader::of(state, at, partition)?.flush(state).await;
         }
 
         let participant = state.partitions.participants.of(at, &partition, producer, state.shard.now());

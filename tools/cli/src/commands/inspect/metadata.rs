@@ -191,6 +191,11 @@ fn describe(record: &Record) -> String {
             format!("topic {topic_id} restored")
         }
         Record::RestoreChanged { topic_id, .. } => format!("restore of topic {topic_id} allowed to skip records"),
+        Record::MirrorCreated { name, topic_id, partitions, .. } => {
+            format!("mirror {name} created: {topic_id}, {}", counted(partitions.len(), "partition"))
+        }
+        Record::MirrorsChanged { states } => Record::mirror_states_in_words(states),
+        Record::MirrorsReported { reports } => format!("{} reported", counted(reports.len(), "mirror")),
         Record::FinalOffsetsReported { offsets } => format!("{} ended", counted(offsets.len(), "deleted partition")),
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),

@@ -162,6 +162,7 @@ impl Planner<'_> {
         }
 
         if self.plan.default_mode != Mode::Import && self.target.mode(Some(subject)).await? == Some(Mode::Import) {
+            self.plan.report.importing_subjects.push(subject.to_owned());
             self.plan.report.warnings.push(format!(
                 "subject {subject} is in IMPORT mode on the target, so applications cannot register schemas under it; \
                  if a killed copy left it that way, run `ouzel schema config {} --reset-mode` there",

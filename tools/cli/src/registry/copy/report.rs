@@ -30,6 +30,9 @@ pub(crate) struct CopyReport {
     /// Things that the user should know, but that lose nothing.
     #[serde(skip)]
     pub(crate) warnings: Vec<String>,
+    /// The subjects that the target has in IMPORT mode. Each of them also has a warning.
+    #[serde(skip)]
+    pub(crate) importing_subjects: Vec<String>,
 }
 
 /// Something that was not copied.

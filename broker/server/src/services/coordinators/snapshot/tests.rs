@@ -34,6 +34,7 @@ fn sample_batches() -> Vec<Vec<u8>> {
             committed_at: WallMs(1_700_000_000_000),
             expires_at: None,
             topic_id: None,
+            is_copied: false,
         },
     };
     let slice = |partitions: std::ops::Range<u32>| {

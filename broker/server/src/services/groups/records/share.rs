@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use ouzel_groups::{Generation, GroupId, GroupRecord, ShareRecord, ShareSubscription, TopicName, TopicPartition};
+use ouzel_groups::{
+    Generation, GroupId, GroupRecord, ShareRecord, ShareSubscription, ShareTopic, TopicName, TopicPartition,
+};
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{
     ConsumerGroupKey, ConsumerGroupMemberKey, ShareGroupMetadataValue, ShareMemberValue, SharePageKey, SharePageValue,
@@ -21,9 +23,12 @@ pub(super) fn to_stored<'a>(group_id: &'a GroupId, record: &'a ShareRecord) -> S
             ConsumerGroupMemberKey { group_id, member_id: member_id.as_str() },
             subscription.as_deref().map(member_value),
         ),
-        ShareRecord::Topic(topic_id, first_count) => StoredGroupRecord::ShareTopic(
+        ShareRecord::Topic(topic_id, topic) => StoredGroupRecord::ShareTopic(
             ShareTopicKey { group_id, topic_id: *topic_id },
-            first_count.map(|count| ShareTopicValue { partition_count: count.cast_signed() }),
+            topic.map(|topic| ShareTopicValue {
+                partition_count: topic.first_count.cast_signed(),
+                is_copied: topic.is_copied,
+            }),
         ),
         ShareRecord::Partition(at, stored) => StoredGroupRecord::SharePartition(
             SharePartitionKey { group_id, topic_id: at.topic_id, partition: at.partition.0.cast_signed() },
@@ -46,8 +51,11 @@ pub(super) fn from_stored(stored: &StoredGroupRecord<'_>) -> Option<GroupRecord>
             (key.group_id, ShareRecord::Member(key.member_id.into(), value.as_ref().map(subscription)))
         }
         StoredGroupRecord::ShareTopic(key, value) => {
-            let first_count = value.as_ref().map(|value| value.partition_count.cast_unsigned());
-            (key.group_id, ShareRecord::Topic(key.topic_id, first_count))
+            let topic = value.as_ref().map(|value| ShareTopic {
+                first_count: value.partition_count.cast_unsigned(),
+                is_copied: value.is_copied,
+            });
+            (key.group_id, ShareRecord::Topic(key.topic_id, topic))
         }
         StoredGroupRecord::SharePartition(key, value) => {
             let partition = PartitionIndex(key.partition.try_into().ok()?);

@@ -1,0 +1,228 @@
+//! Copies ACLs and quotas, and lists the users that are missing, because Kafka does not reveal passwords.
+//!
+//! The source is not trusted, so it must not be able to make anyone an administrator here, or to lock ours out. That is
+//! why we never remove or overwrite anything, and leave out ACLs on the cluster, ACLs that would open a topic that is not
+//! a mirror, and quotas that could apply to our built-in users.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_client::{Admin, ClientError};
+use ouzel_migration::access::{self as source_access, EntityQuotas, ScramUser};
+use ouzel_migration::error::settled;
+use ouzel_migration::side::Side;
+use ouzel_protocol::access::{
+    ADMIN_USER, AclBinding, AclBindingFilter, Permission, QuotaEntity, QuotaKey, ResourceType, TOKEN_USER,
+};
+use ouzel_protocol::native::{MirrorProblem, MirrorProblemKind};
+use ouzel_protocol::units::counted;
+use ouzel_toolkit::kafka::RunError;
+
+/// The most ACLs that we accept from a source, which is as many as a cluster can store.
+const SOURCE_ACL_COUNT_MAX: usize = 40_000;
+/// The most quotas that we accept from a source. Each of them may cost a request.
+const SOURCE_QUOTA_COUNT_MAX: usize = 20_000;
+const ACLS_PER_REQUEST: usize = 100;
+/// The length to which a problem is cut, because it may quote the source.
+const PROBLEM_CHARACTERS_MAX: usize = 400;
+const NAMED_USER_COUNT_MAX: usize = 10;
+const BUILT_IN_USERS: [&str; 2] = [ADMIN_USER, TOKEN_USER];
+
+/// Adds the source's ACLs and quotas that are missing here. Returns one problem for each kind of difference that
+/// remains.
+pub(crate) async fn copy(source: &mut Side, admin: &Admin) -> Vec<MirrorProblem> {
+    let mut problems = Vec::new();
+    if let Err(unreachable) = copy_all(source, admin, &mut problems).await {
+        problems.push(unreachable);
+    }
+    problems.iter().map(|text| problem(text)).collect()
+}
+
+/// Fails if the source does not respond, so that we only wait for it once.
+async fn copy_all(source: &mut Side, admin: &Admin, problems: &mut Vec<String>) -> Result<(), String> {
+    match read(source, async |side| source_access::acls(side).await).await? {
+        Ok(Some(acls)) => match copy_acls(acls, admin).await {
+            Ok(found) => problems.extend(found),
+            Err(error) => problems.push(format!("cannot copy the ACLs: {error}")),
+        },
+        Ok(None) => {}
+        Err(reason) => problems.push(format!("cannot read the source's ACLs: {reason}")),
+    }
+
+    problems.extend(match read(source, async |side| source_access::quotas(side).await).await? {
+        Ok(quotas) => {
+            copy_quotas(&quotas, admin).await.unwrap_or_else(|error| Some(format!("cannot copy the quotas: {error}")))
+        }
+        Err(reason) => Some(format!("cannot read the source's quotas: {reason}")),
+    });
+
+    problems.extend(match read(source, async |side| source_access::users(side, &[]).await).await? {
+        Ok(users) => {
+            missing_users(&users, admin).await.unwrap_or_else(|error| Some(format!("cannot list our users: {error}")))
+        }
+        Err(reason) => Some(format!("cannot read the source's users: {reason}")),
+    });
+    Ok(())
+}
+
+/// Sends a request with retries. The outer error means that the source is unreachable, and the inner that it refused.
+async fn read<T>(
+    source: &mut Side,
+    request: impl AsyncFn(&mut Side) -> Result<T, RunError>,
+) -> Result<Result<T, String>, String> {
+    let outcome = source.retried(async |side| settled(request(side).await)).await;
+    outcome.map_err(|error| format!("cannot copy ACLs and quotas: {error}"))
+}
+
+async fn copy_acls(mut wanted: BTreeSet<AclBinding>, admin: &Admin) -> Result<Vec<String>, ClientError> {
+    wanted.retain(is_copied);
+    if wanted.len() > SOURCE_ACL_COUNT_MAX {
+        return Ok(vec![format!("no ACL was copied, because the source has more than {SOURCE_ACL_COUNT_MAX}")]);
+    }
+
+    let present = our_acls(admin).await?;
+    let missing = wanted.difference(&present).cloned();
+    let (denials, allows): (Vec<_>, Vec<_>) = missing.partition(|acl| acl.permission == Permission::Deny);
+
+    let mut problems = Vec::new();
+    let own_topics = own_topics(admin).await?;
+    let opens_own_topic =
+        |acl: &AclBinding| acl.resource_type == ResourceType::Topic && own_topics.iter().any(|topic| acl.covers(topic));
+    let (withheld, allows): (Vec<_>, Vec<_>) = allows.into_iter().partition(opens_own_topic);
+    if let Some(first) = withheld.first() {
+        let count = counted(withheld.len(), "ACL");
+        problems.push(format!("{count} would open a topic that is not a mirror, so add by hand: {first}"));
+    }
+
+    // Without one of the denials, an allow could grant more here than it does at the source.
+    if let Some(rejected) = add_acls(&denials, admin).await? {
+        problems.push(format!("no ACL that allows access is copied until all denials are, but {rejected}"));
+    } else {
+        problems.extend(add_acls(&allows, admin).await?);
+    }
+
+    let extra = Vec::from_iter(present.difference(&wanted));
+    if let Some(first) = extra.first() {
+        problems.push(format!(
+            "this cluster has {} that the source does not have, such as: {first}; the copier never deletes an ACL, so \
+             check whether the source has revoked it",
+            counted(extra.len(), "ACL")
+        ));
+    }
+    Ok(problems)
+}
+
+/// Returns the topics here that did not come from a source.
+async fn own_topics(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
+    let mut topics = BTreeSet::from_iter(admin.list_topics().await?.into_iter().map(|(name, ..)| name));
+    for mirror in admin.mirrors().await? {
+        topics.remove(&mirror.name);
+    }
+    Ok(topics)
+}
+
+/// Adds ACLs, and describes those that were rejected.
+async fn add_acls(acls: &[AclBinding], admin: &Admin) -> Result<Option<String>, ClientError> {
+    let mut first_error = None;
+    for chunk in acls.chunks(ACLS_PER_REQUEST) {
+        match admin.create_acls(chunk).await {
+            Ok(()) => {}
+            Err(error) if affects_every_request(&error) => return Err(error),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    let Some(error) = first_error else { return Ok(None) };
+
+    // The broker adds the valid ACLs of a request, and the error does not say which ones those were.
+    let present = our_acls(admin).await?;
+    let rejected = Vec::from_iter(acls.iter().filter(|acl| !present.contains(acl)));
+    let count = counted(rejected.len(), "ACL");
+    Ok(rejected.first().map(|first| format!("{count} could not be copied ({error}), such as: {first}")))
+}
+
+async fn our_acls(admin: &Admin) -> Result<BTreeSet<AclBinding>, ClientError> {
+    Ok(admin.acls(&AclBindingFilter::default()).await?.into_iter().filter(is_copied).collect())
+}
+
+fn is_copied(acl: &AclBinding) -> bool {
+    acl.resource_type != ResourceType::Cluster
+}
+
+/// Adds the quotas that are not set here, and describes those that still differ.
+async fn copy_quotas(wanted: &[EntityQuotas], admin: &Admin) -> Result<Option<String>, ClientError> {
+    if wanted.iter().map(|quotas| quotas.values.len()).sum::<usize>() > SOURCE_QUOTA_COUNT_MAX {
+        return Ok(Some(format!("no quota was copied, because the source has more than {SOURCE_QUOTA_COUNT_MAX}")));
+    }
+
+    let present = BTreeMap::from_iter(admin.quotas().await?);
+    let mut failed_count = 0_usize;
+    let mut first_failure = None;
+    for quotas in wanted.iter().filter(|quotas| !BUILT_IN_USERS.iter().any(|user| quotas.user() == Some(user))) {
+        for (key, value) in &quotas.values {
+            let Some(reason) = add_quota(quotas, key, *value, &present, admin).await? else { continue };
+            failed_count += 1;
+            first_failure.get_or_insert_with(|| format!("{key}={value} of {}: {reason}", quotas.entity_name()));
+        }
+    }
+    Ok(first_failure.map(|first| format!("{} could not be copied, such as {first}", counted(failed_count, "quota"))))
+}
+
+/// Adds a quota unless it is set already. Returns the reason if it does not have the source's value afterwards.
+async fn add_quota(
+    quotas: &EntityQuotas,
+    key: &str,
+    value: f64,
+    present: &BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>,
+    admin: &Admin,
+) -> Result<Option<String>, ClientError> {
+    let entity = QuotaEntity::from_parts(quotas.entity.iter().map(|(kind, name)| (&**kind, name.as_deref())));
+    let (Some(entity), Ok(key)) = (entity, key.parse::<QuotaKey>()) else {
+        return Ok(Some("ouzel does not enforce this kind of quota".to_owned()));
+    };
+    // The cast saturates, and turns NaN into 0, which the broker rejects.
+    let rate = value as u64;
+    if let Some(ours) = present.get(&entity).and_then(|rates| rates.get(&key)) {
+        return Ok((*ours != rate).then(|| format!("it is {ours} here, and the copier never overwrites a quota")));
+    }
+
+    if quotas.user().is_none() {
+        return Ok(Some(
+            "it names no user and would apply to this cluster's own clients, so set it by hand".to_owned(),
+        ));
+    }
+
+    match admin.set_quota(&entity, key, Some(rate)).await {
+        Ok(()) => Ok(None),
+        Err(error) if affects_every_request(&error) => Err(error),
+        Err(error) => Ok(Some(error.to_string())),
+    }
+}
+
+async fn missing_users(wanted: &[ScramUser], admin: &Admin) -> Result<Option<String>, ClientError> {
+    let mut missing = BTreeSet::from_iter(wanted.iter().map(|user| user.name.as_str()));
+    missing.retain(|name| !BUILT_IN_USERS.contains(name));
+    if missing.is_empty() {
+        return Ok(None);
+    }
+
+    for user in admin.users().await? {
+        missing.remove(user.name.as_str());
+    }
+    if missing.is_empty() {
+        return Ok(None);
+    }
+
+    let count = counted(missing.len(), "user");
+    let more = if missing.len() > NAMED_USER_COUNT_MAX { ", ..." } else { "" };
+    let names = Vec::from_iter(missing.into_iter().take(NAMED_USER_COUNT_MAX)).join(", ");
+    Ok(Some(format!("passwords cannot be copied, so create {count} of the source here: {names}{more}")))
+}
+
+fn affects_every_request(error: &ClientError) -> bool {
+    error.is_retriable() || error.is_denied() || error.code().is_none()
+}
+
+fn problem(text: &str) -> MirrorProblem {
+    let characters = text.chars().take(PROBLEM_CHARACTERS_MAX);
+    let text = characters.map(|character| if character.is_control() { '?' } else { character }).collect();
+    MirrorProblem { kind: MirrorProblemKind::Access, partition: None, text }
+}

@@ -1,0 +1,254 @@
+//! Copies the committed offsets of the source's groups.
+//!
+//! A group must never be ahead of its input or its output. So we read its offsets first and the high watermarks second,
+//! and only commit the offsets once the mirrors have reached these watermarks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ouzel_client::{Admin, ClientError};
+use ouzel_migration::error::settled;
+use ouzel_migration::groups::{Listing, coordinator, list};
+use ouzel_migration::side::{Side, offset};
+use ouzel_migration::topics::Place;
+use ouzel_protocol::kafka::{
+    ApiKey, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
+    OffsetFetchRequest, OffsetFetchResponse,
+};
+use ouzel_protocol::native::{
+    MirrorDescription, MirrorGroupOutcome, MirrorGroupRequest, MirrorPhase, MirrorProblemKind, MirroredTopic,
+    RestoredOffset,
+};
+use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_toolkit::kafka::RunError;
+
+use crate::catalog::{Bound, Catalog};
+use crate::copier::Copier;
+use crate::endpoint::CONCURRENCY;
+use crate::error::MirrorError;
+use crate::topics;
+
+/// How long an open transaction may hold up all groups. Kafka aborts one after 15 minutes at the latest, unless it hangs.
+const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(20 * 60);
+/// The groups that a problem names.
+const NAMED_GROUP_COUNT_MAX: usize = 3;
+
+/// The groups of the source at one moment.
+#[derive(Debug)]
+pub(crate) struct GroupSnapshot {
+    /// The mirrors from before the offsets were read. The broker refuses the offsets if a promotion has begun since.
+    pub(crate) mirrors: BTreeMap<String, MirrorDescription>,
+    /// The groups that have offsets in these mirrors.
+    pub(crate) groups: BTreeMap<String, SourceGroup>,
+    /// The groups whose offsets cannot be read, each with the reason.
+    pub(crate) unreadable: Vec<String>,
+    pub(crate) watermarks: BTreeMap<Place, Offset>,
+    taken_at: Instant,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct SourceGroup {
+    pub(crate) has_members: bool,
+    is_share_group: bool,
+    /// Each offset with its metadata, which Kafka Streams uses.
+    pub(crate) offsets: BTreeMap<Place, (Offset, String)>,
+}
+
+/// Why a group's offsets were not copied.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Omission {
+    /// The group already runs here, which is how consumers move before their producers.
+    HasMoved,
+    /// It reads a partition that has stopped.
+    HeldBack,
+    Fenced,
+    Refused(String),
+}
+
+impl GroupSnapshot {
+    pub(crate) async fn take(copier: &Copier) -> Result<GroupSnapshot, MirrorError> {
+        let source = &copier.source;
+        let following =
+            topics::mirrors(copier).await?.into_iter().filter(|one| one.state.phase == MirrorPhase::Following);
+        let mirrors = BTreeMap::from_iter(following.map(|mirror| (mirror.name.clone(), mirror)));
+
+        let listed = list(&mut source.lease()).await.map_err(|error| source.failed(error))?;
+        let reads = stream::iter(listed.into_iter().filter(|(name, _)| copier.selection.has_group(name)))
+            .map(async |(name, listing)| {
+                let group = settled(read_group(&mut source.lease(), &name, listing).await)?;
+                Ok::<_, RunError>((name, group))
+            })
+            .buffer_unordered(CONCURRENCY);
+
+        let mut groups = BTreeMap::new();
+        let mut unreadable = Vec::new();
+        for (name, group) in reads.try_collect::<Vec<_>>().await.map_err(|error| source.failed(error))? {
+            match group {
+                Err(reason) => {
+                    unreadable.push(format!("cannot read the offsets of group {name} on the source: {reason}"))
+                }
+                Ok(mut group) => {
+                    group.offsets.retain(|(topic, _), _| mirrors.contains_key(topic));
+                    groups.extend((!group.offsets.is_empty()).then_some((name, group)));
+                }
+            }
+        }
+
+        let watermarks = Catalog::read(source, &copier.selection).await?.offsets(source, Bound::HighWatermark).await;
+        Ok(GroupSnapshot { mirrors, groups, unreadable, watermarks, taken_at: Instant::now() })
+    }
+
+    /// Returns whether every partition has reached its watermark, apart from those that never will.
+    pub(crate) fn is_covered(&self, copier: &Copier) -> bool {
+        // A new topic may hold a group's output, so we wait until the copier has had the chance to find it.
+        let knows_all_topics = copier.topics_seen_at.get().is_some_and(|seen_at| seen_at > self.taken_at);
+        let is_overdue = self.taken_at.elapsed() > TRANSACTION_WAIT_MAX;
+        self.watermarks.iter().all(|(place, watermark)| match copier.partition(place) {
+            Some(partition) => {
+                partition.has_reached(*watermark)
+                    || partition.is_stopped()
+                    || is_overdue && partition.is_at_stable_end.get()
+            }
+            None => knows_all_topics || copier.is_promoted(&place.0),
+        })
+    }
+
+    /// Commits the offsets here. Returns the groups that were left out.
+    pub(crate) async fn commit(&self, copier: &Copier) -> Result<BTreeMap<&str, Omission>, MirrorError> {
+        let mut omissions = BTreeMap::new();
+        for (name, group) in &self.groups {
+            let is_copied = |place| {
+                let partition = copier.partition(place);
+                partition.zip(self.watermarks.get(place)).is_some_and(|(partition, end)| partition.has_reached(*end))
+            };
+            let omission = if group.offsets.keys().all(is_copied) {
+                match commit_group(&copier.admin, &self.request(name, group)).await {
+                    Ok(MirrorGroupOutcome::Copied) => continue,
+                    Ok(MirrorGroupOutcome::HasMembers | MirrorGroupOutcome::HasOwnOffsets) => Omission::HasMoved,
+                    Ok(MirrorGroupOutcome::Fenced) => Omission::Fenced,
+                    Err(error) if error.is_retriable() => return Err(error.into()),
+                    Err(error) => Omission::Refused(error.to_string()),
+                }
+            } else {
+                Omission::HeldBack
+            };
+            omissions.insert(name.as_str(), omission);
+        }
+        Ok(omissions)
+    }
+
+    /// Records the groups that were left out as a problem of each topic that they read.
+    pub(crate) fn report(&self, copier: &Copier, omissions: &BTreeMap<&str, Omission>) {
+        let mut by_topic = BTreeMap::<&str, Vec<String>>::new();
+        for (name, omission) in omissions.iter().filter(|(_, omission)| **omission != Omission::Fenced) {
+            for topic in BTreeSet::from_iter(self.groups[*name].offsets.keys().map(|(topic, _)| topic)) {
+                by_topic.entry(topic).or_default().push(omission.describe(name));
+            }
+        }
+
+        for topic in self.mirrors.keys() {
+            let mut texts = by_topic.remove(topic.as_str()).unwrap_or_default();
+            texts.extend(self.unreadable.iter().cloned());
+            if texts.len() > NAMED_GROUP_COUNT_MAX {
+                let more = texts.split_off(NAMED_GROUP_COUNT_MAX).len();
+                texts.push(format!("and {more} more"));
+            }
+            copier.set_problem(topic, MirrorProblemKind::Group, (!texts.is_empty()).then(|| texts.join("; ")));
+        }
+    }
+
+    fn request(&self, name: &str, group: &SourceGroup) -> MirrorGroupRequest {
+        let mut topics = BTreeMap::<&str, Vec<RestoredOffset>>::new();
+        for ((topic, partition), (offset, metadata)) in &group.offsets {
+            let copied = RestoredOffset { partition: *partition, offset: *offset, metadata: metadata.clone() };
+            topics.entry(topic).or_default().push(copied);
+        }
+
+        let topics = topics.into_iter().map(|(topic, offsets)| {
+            let mirror = &self.mirrors[topic];
+            MirroredTopic { topic_id: mirror.topic_id, group_epoch: mirror.state.group_epoch, offsets }
+        });
+        let is_share_group = group.is_share_group;
+        MirrorGroupRequest { group: name.to_owned(), is_share_group, takes_over: false, topics: topics.collect() }
+    }
+}
+
+impl SourceGroup {
+    /// Returns a partition in which the group's offset on this cluster is missing or lower than on the source.
+    pub(crate) async fn first_behind(&self, copier: &Copier, name: &str) -> Result<Option<&Place>, MirrorError> {
+        let listing = Listing { has_members: false, is_share_group: self.is_share_group };
+        let ours = read_group(&mut copier.target.lease(), name, listing).await;
+        let ours = ours.map_err(|error| copier.target.failed(error))?.offsets;
+        let mut theirs = self.offsets.iter();
+        let behind = theirs.find(|(place, (offset, _))| ours.get(*place).is_none_or(|(own, _)| own < offset));
+        Ok(behind.map(|(place, _)| place))
+    }
+
+    /// Ignores a rewind, which is the bug that a mutation injects.
+    pub(crate) fn keep_higher_offsets(&mut self, earlier: SourceGroup) {
+        for (place, (offset, _)) in earlier.offsets {
+            self.offsets.entry(place).and_modify(|(now, _)| *now = offset.max(*now));
+        }
+    }
+}
+
+impl Omission {
+    pub(crate) fn describe(&self, group: &str) -> String {
+        match self {
+            Self::HasMoved => format!("group {group} has members or its own offsets here, so it is left alone"),
+            Self::HeldBack => format!("group {group} is held back, because it reads a partition that has stopped"),
+            Self::Fenced => format!("group {group} reads a topic that somebody else is promoting"),
+            Self::Refused(reason) => format!("cannot copy group {group}: {reason}"),
+        }
+    }
+}
+
+/// Commits a group's offsets. If it has its own offsets in some of the topics, the other topics are still copied.
+async fn commit_group(admin: &Admin, request: &MirrorGroupRequest) -> Result<MirrorGroupOutcome, ClientError> {
+    let outcome = admin.mirror_group(request).await?;
+    if outcome == MirrorGroupOutcome::HasOwnOffsets && request.topics.len() > 1 {
+        for topic in &request.topics {
+            let group = request.group.clone();
+            admin.mirror_group(&MirrorGroupRequest { group, topics: vec![topic.clone()], ..*request }).await?;
+        }
+    }
+    Ok(outcome)
+}
+
+async fn read_group(side: &mut Side, name: &str, listing: Listing) -> Result<SourceGroup, RunError> {
+    let Listing { has_members, is_share_group } = listing;
+    let mut group = SourceGroup { has_members, is_share_group, offsets: BTreeMap::new() };
+    let mut add = |topic: &str, index: i32, on_wire, metadata: &str| {
+        let place = (topic.to_owned(), PartitionIndex(index.cast_unsigned()));
+        group.offsets.extend(offset(on_wire).map(|offset| (place, (offset, metadata.to_owned()))));
+    };
+
+    let coordinator = coordinator(side, name).await?;
+    if is_share_group {
+        let groups = [DescribeShareOffsetsGroup { group_id: name, topics: None }].into();
+        let response = side.call(coordinator, &DescribeShareGroupOffsetsRequest { groups }).await?;
+        for described in &response.decode::<DescribeShareGroupOffsetsResponse<'_>>()?.groups {
+            RunError::check(ApiKey::DescribeShareGroupOffsets, described.error_code, None)?;
+            for topic in &described.topics {
+                for partition in &topic.partitions {
+                    RunError::check(ApiKey::DescribeShareGroupOffsets, partition.error_code, None)?;
+                    add(topic.topic_name, partition.partition_index, partition.start_offset, "");
+                }
+            }
+        }
+    } else {
+        let request = OffsetFetchRequest { group_id: name, topics: None, ..Default::default() };
+        let response = side.call(coordinator, &request).await?;
+        let fetched: OffsetFetchResponse<'_> = response.decode()?;
+        RunError::check(ApiKey::OffsetFetch, fetched.error_code, None)?;
+        for topic in &fetched.topics {
+            for partition in &topic.partitions {
+                RunError::check(ApiKey::OffsetFetch, partition.error_code, None)?;
+                let metadata = partition.metadata.unwrap_or_default();
+                add(topic.name, partition.partition_index, partition.committed_offset, metadata);
+            }
+        }
+    }
+    Ok(group)
+}

@@ -1,0 +1,166 @@
+//! Keeps every partition moving: proves the ones that need it, and runs a few fetches at each node of the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use ouzel_protocol::NodeId;
+use ouzel_toolkit::kafka::Connection;
+use tokio::time::sleep;
+
+use crate::copier::Copier;
+use crate::endpoint::CONCURRENCY;
+use crate::partition::{MirrorPartition, Stage};
+use crate::proof::prove;
+use crate::transfer::{Wanted, transfer};
+
+/// The concurrent fetches at all nodes together, unless there are more nodes. While one is imported, others are read.
+const LANE_COUNT: usize = 8;
+const NODE_LANE_COUNT_MAX: usize = 4;
+/// The size of all responses together, and of one, unless its first batch is larger.
+const ALL_RESPONSES_BYTES: usize = 32 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
+const RESPONSE_BYTES_MIN: usize = 16 * 1024;
+const FETCH_PARTITION_COUNT_MAX: usize = 1_000;
+const TICK: Duration = Duration::from_millis(50);
+/// How often the leaders are looked up while a partition is failing.
+const LEADER_REFRESH_PAUSE: Duration = Duration::from_secs(1);
+
+/// A node of the source, and one of the connections to it.
+type Lane = (NodeId, usize);
+
+/// A job that has ended.
+enum Finished {
+    Proof,
+    Transfer(Lane, Option<Box<Connection>>),
+    Refresh,
+}
+
+struct Scheduler<'a> {
+    copier: &'a Copier,
+    bytes_per_second: Option<u64>,
+    jobs: FuturesUnordered<LocalBoxFuture<'a, Finished>>,
+    proof_count: usize,
+    busy_lanes: BTreeSet<Lane>,
+    connections: BTreeMap<Lane, Connection>,
+    /// When the leaders may be looked up again. `None` while that is in progress.
+    refresh_at: Option<Instant>,
+    /// The copied bytes that the rate limit has counted, and the time until which they use it up.
+    counted_bytes: u64,
+    paid_until: Instant,
+}
+
+/// Copies the records of all partitions that the copier knows, at no more than the given rate. Never returns.
+pub(crate) async fn copy(copier: &Copier, bytes_per_second: Option<u64>) -> Infallible {
+    let mut scheduler = Scheduler {
+        copier,
+        bytes_per_second,
+        jobs: FuturesUnordered::new(),
+        proof_count: 0,
+        busy_lanes: BTreeSet::new(),
+        connections: BTreeMap::new(),
+        refresh_at: Some(Instant::now()),
+        counted_bytes: 0,
+        paid_until: Instant::now(),
+    };
+    loop {
+        scheduler.start_jobs();
+        tokio::select! {
+            Some(finished) = scheduler.jobs.next() => scheduler.finish(finished),
+            () = sleep(TICK) => {}
+        }
+    }
+}
+
+impl Scheduler<'_> {
+    fn start_jobs(&mut self) {
+        let now = Instant::now();
+        let node_count = self.copier.source_catalog().nodes.len().max(1);
+        let lanes_per_node = (LANE_COUNT / node_count).clamp(1, NODE_LANE_COUNT_MAX);
+        let may_fetch = self.is_within_rate(now);
+
+        let mut waiting = BTreeMap::<Lane, Vec<Wanted>>::new();
+        for partition in self.copier.partitions().into_iter().filter(|partition| partition.is_ready(now)) {
+            match partition.stage.get() {
+                Stage::Unproven => self.start_proof(partition, now),
+                Stage::Following(position) => {
+                    let spread =
+                        (partition.topic_id.0 as usize).wrapping_add(partition.place.1.0 as usize / node_count);
+                    let lane = (position.leader.node, spread % lanes_per_node);
+                    if may_fetch && !self.busy_lanes.contains(&lane) {
+                        waiting.entry(lane).or_default().push((partition, position));
+                    }
+                }
+                Stage::Diverged => {}
+            }
+        }
+
+        let lane_count = node_count * lanes_per_node;
+        let budget = self.bytes_per_second.map_or(usize::MAX, |rate| rate as usize).min(ALL_RESPONSES_BYTES);
+        for (lane, wanted) in waiting {
+            self.start_transfer(lane, wanted, (budget / lane_count).clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX));
+        }
+    }
+
+    fn start_proof(&mut self, partition: Rc<MirrorPartition>, now: Instant) {
+        let copier = self.copier;
+        if partition.is_failing() && self.refresh_at.take_if(|at| *at <= now).is_some() {
+            // If this fails, so does the next round, which reports it.
+            self.jobs.push(copier.refresh_catalogs().map(|_| Finished::Refresh).boxed_local());
+        }
+        if self.proof_count == CONCURRENCY {
+            return;
+        }
+
+        self.proof_count += 1;
+        partition.is_busy.set(true);
+        self.jobs.push(Box::pin(async move {
+            prove(copier, &partition).await;
+            partition.is_busy.set(false);
+            Finished::Proof
+        }));
+    }
+
+    fn start_transfer(&mut self, lane: Lane, mut wanted: Vec<Wanted>, bytes_max: usize) {
+        // The source fills its response in the order of the request.
+        wanted.sort_by_key(|(partition, _)| partition.served_at.get());
+        wanted.truncate(FETCH_PARTITION_COUNT_MAX);
+        wanted.iter().for_each(|(partition, _)| partition.is_busy.set(true));
+
+        let copier = self.copier;
+        let mut connection = self.connections.remove(&lane);
+        self.busy_lanes.insert(lane);
+        self.jobs.push(Box::pin(async move {
+            transfer(copier, lane.0, &mut connection, &wanted, bytes_max).await;
+            wanted.iter().for_each(|(partition, _)| partition.is_busy.set(false));
+            Finished::Transfer(lane, connection.map(Box::new))
+        }));
+    }
+
+    fn finish(&mut self, finished: Finished) {
+        match finished {
+            Finished::Proof => self.proof_count -= 1,
+            Finished::Refresh => self.refresh_at = Some(Instant::now() + LEADER_REFRESH_PAUSE),
+            Finished::Transfer(lane, connection) => {
+                self.busy_lanes.remove(&lane);
+                self.connections.extend(connection.map(|connection| (lane, *connection)));
+            }
+        }
+    }
+
+    /// Charges the newly copied bytes to the rate limit. Returns whether it allows another fetch.
+    fn is_within_rate(&mut self, now: Instant) -> bool {
+        let Some(rate) = self.bytes_per_second else { return true };
+        let bytes = self.copier.copied_bytes.get() - self.counted_bytes;
+        self.counted_bytes += bytes;
+
+        // A little credit makes up for the time that a fetch itself takes.
+        let floor = now.checked_sub(Duration::from_secs(1)).unwrap_or(now);
+        self.paid_until = self.paid_until.max(floor) + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
+        self.paid_until <= now
+    }
+}
