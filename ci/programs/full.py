@@ -141,6 +141,10 @@ WAITING = [
         "restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"
     ),
     on_release("restore-topic", 90, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
+    on_release("mirror-details", 90, "ci/pytest ci/tests/mirror -m slow"),
+    on_release("mirror-kafka", 240, "ci/pytest ci/tests/mirror/test_kafka.py"),
+    on_release("mirror-applications", 300, f"ci/pytest ci/tests/mirror/test_applications.py {UNTIMED}"),
+    on_release("mirror-standby", 120, "ci/pytest ci/tests/mirror/test_standby.py"),
     on_release("registry-clients", 240, f"ci/pytest {REGISTRY_CLIENTS}"),
     on_release("registry-faults-losses", 120, "ci/pytest ci/tests/registry/test_faults.py"),
     on_release("recipes", 240, "ci/pytest ci/tests/recipes --ignore ci/tests/recipes/test_postgres.py"),
@@ -214,6 +218,7 @@ TIMED = [
     on_release("nemesis-mistakes", 260, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
     on_release("security-timed", 150, "ci/pytest ci/tests/security -m 'timed and not full'", Load.TIMED),
     on_release("runbooks-timed", 60, "ci/pytest ci/tests/runbooks -m timed", Load.TIMED),
+    on_release("mirror-timed", 60, "ci/pytest ci/tests/mirror/test_applications.py -m timed -s", Load.TIMED),
     on_release("catch-up", 70, "ci/pytest ci/tests/test_catch_up.py", Load.TIMED),
     on_release("disk-faults", 40, "ci/pytest ci/tests/power_cut --long -m timed -k ext4 --rounds 10", Load.TIMED),
     on_release("power-cut-xfs", 80, "ci/pytest ci/tests/power_cut --long -m timed -k xfs --rounds 50", Load.TIMED),

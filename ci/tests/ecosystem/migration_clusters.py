@@ -19,7 +19,8 @@ class Migration:
     def __init__(self, deployment, settings):
         self.deployment, self.ca = deployment, CA(deployment, "kafka-ca")
         self.secure_port = f"127.0.0.1:{brokers.free_ports()}"
-        self.source = kafka.Client(self.start_kafka(settings[0]).bootstrap)
+        self.apache = self.start_kafka(settings[0])
+        self.source = kafka.Client(self.apache.bootstrap)
         self.cluster = deployment.cluster(settings=settings[1])
         self.target = kafka.Client(self.cluster.bootstrap, 3, deployment.librdkafka(self.cluster))
         self.add_user(MIRROR)
