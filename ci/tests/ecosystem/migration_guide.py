@@ -9,10 +9,9 @@ import time
 import confluent_kafka
 
 from harness import install, mirror
+from harness.migration_clusters import add_acl, delete_records
 from harness.mirror import COMPACTED, GROUP, PREFIX, SHIPPED, TOPIC
 from harness.results import until
-
-from .migration_clusters import add_acl, delete_records
 
 # Kafka's brokers keep records longer than ouzel does by default. MirrorMaker does not copy that setting.
 RETENTION_MS = 60 * 86_400_000

@@ -10,6 +10,7 @@ import confluent_kafka
 import pytest
 
 from harness import kafka
+from harness.migration_clusters import Migration, add_acl, delete_acls, delete_records
 from harness.mirror import BROKER_SETTINGS, COMPACTED, GROUP, TOPIC
 from harness.options import only_if
 from harness.queues import Queue
@@ -18,7 +19,6 @@ from harness.security.deployment import Deployment
 from harness.transactions import errors
 from harness.transactions.client import Client
 
-from .migration_clusters import Migration, add_acl, delete_acls, delete_records
 from .migration_guide import AUDIT, PAYMENTS, RETENTION_MS, follow
 
 pytestmark = [

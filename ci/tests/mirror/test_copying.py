@@ -5,12 +5,11 @@ import urllib.request
 
 import pytest
 
+from harness.mirror_sides import Mirror, eventually
 from harness.ports import free_ports
 from harness.registry import Registry
 from harness.transactions import compaction, errors
 from harness.transactions.producer import Producer
-
-from .sides import Mirror, eventually
 
 
 def test_only_committed_records_are_copied_and_they_keep_their_offsets(mirror, source, target):

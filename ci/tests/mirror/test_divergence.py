@@ -8,10 +8,9 @@ import signal
 
 import pytest
 
+from harness.mirror_sides import eventually
 from harness.program import execute
 from harness.transactions.records import now_ms
-
-from .sides import eventually
 
 # More records than the copier compares when it starts.
 TAIL = ["same"] * 20

@@ -2,12 +2,11 @@
 
 import pytest
 
+from harness.mirror_sides import eventually
 from harness.queues import Queue
 from harness.transactions import errors
 from harness.transactions.client import OF_GROUP, only
 from harness.transactions.producer import Producer
-
-from .sides import eventually
 
 
 @pytest.fixture(autouse=True)

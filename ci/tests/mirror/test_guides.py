@@ -4,10 +4,9 @@ import shlex
 
 import pytest
 
+from harness.mirror_sides import eventually
 from harness.program import Program, execute
 from harness.runbook import Section
-
-from .sides import eventually
 
 pytestmark = pytest.mark.slow
 

@@ -12,13 +12,11 @@ import confluent_kafka
 import pytest
 
 from harness import kafka, logins
+from harness.migration_clusters import MIRROR, Migration, add_acl
+from harness.mirror_sides import SETTINGS, Mirror, Side, eventually
 from harness.program import execute
 from harness.results import WITHIN_S, until
 from harness.security.deployment import ADMIN, Deployment
-from tests.ecosystem.migration_clusters import MIRROR, Migration, add_acl
-
-from .conftest import SETTINGS
-from .sides import Mirror, Side, eventually
 
 pytestmark = pytest.mark.full
 

@@ -4,10 +4,9 @@ import concurrent.futures
 
 import pytest
 
+from harness.mirror_sides import eventually
 from harness.transactions import errors
 from harness.transactions.producer import Producer
-
-from .sides import eventually
 
 
 @pytest.fixture(autouse=True)

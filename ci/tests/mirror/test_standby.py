@@ -7,10 +7,9 @@ import pytest
 
 from harness import group_ledger, hosts, kafka, ledger
 from harness.group_host import SESSION_MS, GroupHost
+from harness.mirror_sides import Mirror
 from harness.results import until
 from programs.nemesis import load
-
-from .sides import Mirror
 
 pytestmark = pytest.mark.full
 

@@ -3,14 +3,16 @@
 import json
 import subprocess
 
-from harness import brokers, wire
+from harness import brokers, nodes, wire
 from harness.program import Program
 from harness.results import until
-from harness.transactions import records
+from harness.transactions import launch, records
 from harness.transactions.client import EARLIEST, OF_GROUP, Client, fresh, only
 
 # This covers the copier's slowest round, which takes 30 s. Only a failing test waits that long.
 WITHIN_S = 60
+# Without auto-creation, a client that looks for a topic cannot create it before the copier does.
+SETTINGS = launch.SETTINGS | {"log.retention.check.interval.ms": 100, "auto.create.topics.enable": "false"}
 
 
 def eventually(expected, look):
@@ -90,6 +92,14 @@ class Side(Client):
     def heartbeat(self, group, member, epoch, **fields):
         route = self.coordinator(group, OF_GROUP)
         self.must(route, "ConsumerGroupHeartbeat", 1, GroupId=group, MemberId=member, MemberEpoch=epoch, **fields)
+
+
+def start_side(testbed, count=1, **arguments):
+    """Starts `count` ouzel nodes and returns their `Side`."""
+    broker = nodes.ouzel(testbed.binary, testbed.mkdir("ouzel"), count, settings=SETTINGS, **arguments)
+    side = Side(testbed.start(broker))
+    testbed.callback(side.close)
+    return side
 
 
 class Mirror:

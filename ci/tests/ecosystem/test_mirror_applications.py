@@ -5,21 +5,35 @@ import time
 
 import pytest
 
-from harness import kafka
+from harness import brokers, kafka
+from harness.mirror_sides import Mirror, Side, eventually, start_side
 from harness.program import Jvm
 from harness.results import until
 from harness.transactions.client import OF_GROUP
 from harness.transactions.records import build
-from tests.ecosystem import packages
-from tests.ecosystem.test_exactly_once import INPUT, OUTPUT, PARTITIONS, Application, Counts, faults
 
-from .sides import eventually
+from . import packages
+from .test_exactly_once import INPUT, OUTPUT, PARTITIONS, Application, Counts, faults
 
 pytestmark = pytest.mark.full
 
 # The input that an application gets on Kafka while it runs, on Kafka after it has stopped, and on ouzel.
 BEFORE, BACKLOG, AFTER = range(600), range(600, 900), range(900, 1200)
 PROMOTION_S_MAX = 10
+KAFKA_SETTINGS = {
+    "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
+    "group.initial.rebalance.delay.ms": 0,
+}
+
+
+@pytest.fixture
+def from_kafka(testbed):
+    """The commands between Apache Kafka and three nodes, both without security."""
+    apache = brokers.Kafka(testbed.installed.jars(), testbed.mkdir("kafka"), heap="512M", settings=KAFKA_SETTINGS)
+    return Mirror(testbed, Side(testbed.start(apache)), start_side(testbed, 3))
 
 
 @pytest.fixture
@@ -81,7 +95,7 @@ def test_streams_with_exactly_once_writes_each_count_once(testbed, from_kafka, o
 
 
 def test_flink_continues_from_a_savepoint_and_copies_each_record_once(testbed, from_kafka, old, new):
-    source = os.path.join(os.path.dirname(__file__), "FlinkSavepoint.java")
+    source = packages.path("FlinkSavepoint.java")
     classes = testbed.installed.compiled("mirror-flink-job", source, *packages.FLINK)
 
     def start_job(client, *arguments):
