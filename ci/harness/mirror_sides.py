@@ -76,6 +76,34 @@ class Side(Client):
         rows = only(self.ask(self.any_node, "DescribeConfigs", 4, Resources=[resource]), "Configs")
         return next((row["Value"] for row in rows if row["Name"] == name), None)
 
+    def acls(self):
+        """Returns all ACLs in the form in which CreateAcls takes them."""
+        any_acl = dict.fromkeys(["ResourceTypeFilter", "PatternTypeFilter", "Operation", "PermissionType"], 1)
+        any_name = dict.fromkeys(["ResourceNameFilter", "PrincipalFilter", "HostFilter"])
+        return [
+            {
+                "ResourceType": resource["ResourceType"],
+                "ResourceName": resource["ResourceName"],
+                "ResourcePatternType": resource["PatternType"],
+                **acl,
+            }
+            for resource in self.must(self.any_node, "DescribeAcls", 3, **any_acl, **any_name)["Resources"]
+            for acl in resource["Acls"]
+        ]
+
+    def set_quota(self, kind, name, key, value):
+        entry = {"Entity": [{"EntityType": kind, "EntityName": name}], "Ops": [{"Key": key, "Value": value}]}
+        self.must(self.any_node, "AlterClientQuotas", 1, Entries=[entry])
+
+    def quotas(self):
+        """Returns (kind, name) -> key -> value. Each entity must have only one part."""
+        return {
+            (only(entry, "EntityType"), only(entry, "EntityName")): {
+                row["Key"]: row["Value"] for row in entry["Values"]
+            }
+            for entry in self.must(self.any_node, "DescribeClientQuotas", 1)["Entries"]
+        }
+
     def position(self, group, topic):
         """Returns the group's committed offset in partition 0, or -1."""
         return self.committed(group, topic)[1]
@@ -115,8 +143,11 @@ class Mirror:
 
     def run(self, *flags):
         """Starts a copier, and returns it."""
-        command = self.command_line("run", *self.source_flags, *flags)
-        return self.testbed.start(Program(command, f"{self.testbed.mkdir('copier')}/copier.log"))
+        return self.start("run", *self.source_flags, *flags)
+
+    def start(self, *words):
+        """Starts an `ouzel mirror` command in the background, and returns it."""
+        return self.testbed.start(Program(self.command_line(*words), f"{self.testbed.mkdir('copier')}/copier.log"))
 
     def copy(self, *topics):
         """Runs a copier until these topics have arrived."""
@@ -150,6 +181,10 @@ class Mirror:
     def problems(self, topic):
         """Returns the kinds of problem that a topic has."""
         return {problem["kind"] for problem in self.status().get(topic, {}).get("problems", [])}
+
+    def problem_text(self, topic, kind):
+        """Returns the texts of a topic's problems of one kind, one per line."""
+        return "\n".join(problem["text"] for problem in self.status()[topic]["problems"] if problem["kind"] == kind)
 
     def expect_problem(self, topic, kind):
         assert eventually(True, lambda: kind in self.problems(topic)), self.status()

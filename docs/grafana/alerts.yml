@@ -287,7 +287,7 @@ groups:
           summary: A transaction on {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}
           description: It is blocking read_committed consumers. Find it with `ouzel transaction list --older-than 5m`.
       - alert: OuzelMirrorBlocked
-        expr: max by (job, topic, kind) (ouzel_mirror_problems{kind=~"diverged|stalled|deleted|setting|schema"}) > 0
+        expr: max by (job, topic, kind) (ouzel_mirror_problems{kind=~"diverged|stalled|deleted|setting|schema|unmirrored"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -83,6 +83,8 @@ open_enums! {
         Schema = "schema",
         /// The source has received records since the promotion.
         SourceGrew = "source-grew",
+        /// Another topic that the copier should follow has no mirror.
+        Unmirrored = "unmirrored",
     }
 
     /// The protocol of a listener or a connection.

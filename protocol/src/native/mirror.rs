@@ -40,6 +40,8 @@ choices! {
         7: Schema;
         /// The source received records after the promotion.
         8: SourceGrew;
+        /// Another topic that the copier should follow has no mirror.
+        9: Unmirrored;
     }
 
     /// The result of copying a group's positions.
@@ -188,6 +190,7 @@ impl MirrorProblemKind {
             Self::Access => "access",
             Self::Schema => "schema",
             Self::SourceGrew => "source-grew",
+            Self::Unmirrored => "unmirrored",
         }
     }
 
@@ -199,7 +202,7 @@ impl MirrorProblemKind {
 
     /// Returns whether such a problem prevents a planned promotion.
     pub fn blocks_promotion(self) -> bool {
-        matches!(self, Self::Diverged | Self::Stalled | Self::Deleted | Self::Setting | Self::Schema)
+        matches!(self, Self::Diverged | Self::Stalled | Self::Deleted | Self::Setting | Self::Schema | Self::Unmirrored)
     }
 }
 

@@ -32,7 +32,7 @@ use crate::commands::top::TopArgs;
 use crate::commands::topic::args::TopicCommand;
 use crate::commands::transaction::args::TransactionCommand;
 use crate::commands::user::UserCommand;
-use crate::connect::{BrokerArgs, bootstrap_behind_command};
+use crate::connect::{BrokerArgs, KAFKA_BOOTSTRAP_HELP, bootstrap_behind_command};
 use crate::logging::LogFormat;
 use crate::login::long_login_user;
 
@@ -151,9 +151,11 @@ pub(crate) enum Command {
     Health(HealthArgs),
     /// Follow another cluster at the same offsets, to move from Kafka or to keep a standby
     #[command(after_help = "Example:\n  ouzel mirror run --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
+    #[command(mut_arg("bootstrap", |flag| flag.help(KAFKA_BOOTSTRAP_HELP)))]
     Mirror(BrokerCommand<MirrorCommand>),
     /// Check that it is safe to cut over from a Kafka cluster
     #[command(after_help = "Example:\n  ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
+    #[command(mut_arg("bootstrap", |flag| flag.help(KAFKA_BOOTSTRAP_HELP)))]
     Migration(BrokerCommand<MigrationCommand>),
     /// Show a live view of shards, topics, groups and connections
     Top(TopArgs),

@@ -20,6 +20,10 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the brokers when the admin address is already known, and they only have to confirm it.
 const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The help of `--bootstrap` for the commands that talk to two clusters, both in Kafka's protocol.
+pub(crate) const KAFKA_BOOTSTRAP_HELP: &str = "Kafka ports of the ouzel cluster that is copied to, separated by commas \
+                                               [env: OUZEL_BOOTSTRAP] [default: the active profile, or 127.0.0.1:9092]";
+
 /// The flags that select a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerArgs {

@@ -65,6 +65,8 @@ pub struct Copier {
     pub(crate) topics_seen_at: Cell<Option<Instant>>,
     /// The problems with ACLs and schemas, which concern every topic.
     pub(crate) shared_problems: RefCell<Vec<MirrorProblem>>,
+    /// The selected topics that have no mirror, each with the reason. Only `ouzel mirror run` looks for them.
+    pub(crate) unmirrored: RefCell<BTreeMap<String, String>>,
     pub(crate) copied_bytes: Cell<u64>,
     pub(crate) compared_bytes: AtomicU64,
     notify: Box<dyn Fn(Event)>,
@@ -95,8 +97,9 @@ impl Copier {
         selection: Selection,
         notify: Box<dyn Fn(Event)>,
     ) -> Result<Copier, MirrorError> {
-        let source = Endpoint::connect("the source", source).await?;
-        let target = Endpoint::connect("this cluster", target).await?;
+        let source = Endpoint::connect("the source", source).await.map_err(MirrorError::NoSource)?;
+        let target = Endpoint::connect("this cluster", target).await.map_err(MirrorError::NoTarget)?;
+        let (Some(source), Some(target)) = (source, target) else { return Err(MirrorError::NoClusterId) };
         if source.cluster_id == target.cluster_id {
             return Err(MirrorError::SameCluster);
         }
@@ -111,6 +114,7 @@ impl Copier {
             topics: RefCell::default(),
             topics_seen_at: Cell::new(None),
             shared_problems: RefCell::default(),
+            unmirrored: RefCell::default(),
             copied_bytes: Cell::new(0),
             compared_bytes: AtomicU64::new(0),
             notify,

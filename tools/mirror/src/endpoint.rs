@@ -32,11 +32,12 @@ pub(crate) struct Lease<'a> {
 }
 
 impl Endpoint {
-    pub(crate) async fn connect(name: &'static str, target: &Target) -> Result<Endpoint, MirrorError> {
-        let side = Side::connect_as(CLIENT_ID, target).await;
-        let side = side.map_err(|error| MirrorError::Read { cluster: name, error: Box::new(error) })?;
-        let cluster_id = side.cluster_id.clone().ok_or(MirrorError::NoClusterId)?;
-        Ok(Endpoint { name, target: target.clone(), cluster_id, template: side.sibling(), idle: vec![side].into() })
+    /// Connects to a cluster. Returns `None` if it is too old to have an id.
+    pub(crate) async fn connect(name: &'static str, target: &Target) -> Result<Option<Endpoint>, Box<RunError>> {
+        let side = Side::connect_as(CLIENT_ID, target).await?;
+        let Some(cluster_id) = side.cluster_id.clone() else { return Ok(None) };
+        let template = side.sibling();
+        Ok(Some(Endpoint { name, target: target.clone(), cluster_id, template, idle: vec![side].into() }))
     }
 
     pub(crate) fn lease(&self) -> Lease<'_> {

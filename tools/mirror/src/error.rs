@@ -8,6 +8,10 @@ use ouzel_toolkit::kafka::RunError;
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum MirrorError {
+    #[error("cannot read the source: {}", worded(.0))]
+    NoSource(Box<RunError>),
+    #[error("cannot read this cluster, for which --bootstrap must name a Kafka port: {}", worded(.0))]
+    NoTarget(Box<RunError>),
     #[error("cannot read {cluster}: {}", worded(error))]
     Read { cluster: &'static str, error: Box<RunError> },
     #[error(transparent)]

@@ -14,6 +14,7 @@ use ouzel_protocol::native::{MirrorProblemKind, MirrorReport};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, sleep_until};
 
+use crate::adoption::{Adoption, Outcome};
 use crate::catalog::{Bound, offset_of};
 use crate::copier::{Copier, Event, MirrorTopic, SchemaCopy, now_ms};
 use crate::error::MirrorError;
@@ -49,7 +50,7 @@ pub struct FollowOptions<'a> {
 /// The loop for topics, with what it remembers between rounds.
 struct TopicRounds<'a> {
     copier: &'a Copier,
-    adopts: bool,
+    adoption: Option<Adoption>,
     reporter: Reporter,
     settings_copied_at: Option<Instant>,
     /// The end of each promoted partition at the source, when it was last found to have nothing that we don't.
@@ -77,7 +78,7 @@ pub async fn follow(copier: &Copier, options: FollowOptions<'_>) -> Infallible {
 async fn follow_topics(copier: &Copier, adopts: bool, latest: &RefCell<BTreeMap<String, MirrorReport>>) -> Infallible {
     let mut rounds = TopicRounds {
         copier,
-        adopts,
+        adoption: adopts.then(Adoption::default),
         reporter: Reporter::default(),
         settings_copied_at: None,
         checked_ends: [].into(),
@@ -107,23 +108,43 @@ impl TopicRounds<'_> {
             self.settings_copied_at = Some(Instant::now());
         }
 
-        if self.adopts && adoption::adopt(copier).await? {
-            topics::look(copier, look).await?;
-        } else if !self.adopts {
-            for name in adoption::candidates(copier, false) {
-                copier.warn(format!(
-                    "topic {name} already exists here and is not a mirror of this source; check that the clusters are \
-                     not swapped, then add --adopt if the source was promoted from it, or else --skip-topic {name}"
-                ));
-            }
-        }
+        self.adopt(look).await?;
         adoption::finish(copier).await?;
+
+        for (name, reason) in copier.unmirrored.borrow().iter() {
+            copier.warn(format!("topic {name} is not mirrored, because {reason}"));
+        }
+        for pattern in copier.selection.unmatched_topics(copier.source_catalog().topics.keys()) {
+            copier.warn(format!("--topic {pattern} matches no topic that the source shows to our user"));
+        }
 
         let read_ms = now_ms();
         let offsets = copier.source_catalog().offsets(&copier.source, Bound::HighWatermark).await;
         self.watch_promoted(&offsets).await;
         let progress = self.reporter.report(copier, Watermarks { offsets, read_ms }).await?;
         copier.tell(Event::Progress(progress));
+        Ok(())
+    }
+
+    /// Adopts the topics that exist on both sides if the user has asked for that, and notes those that are left.
+    async fn adopt(&mut self, look: Look) -> Result<(), MirrorError> {
+        let copier = self.copier;
+        let Some(adoption) = &mut self.adoption else {
+            for name in adoption::candidates(copier, false) {
+                let reason = format!(
+                    "it already exists here; check that the clusters are not swapped, then add --adopt if the source \
+                     was promoted from it, or else --skip-topic {name}"
+                );
+                copier.unmirrored.borrow_mut().insert(name, reason);
+            }
+            return Ok(());
+        };
+
+        let Outcome { has_adopted, refusals } = adoption.run(copier).await;
+        if has_adopted {
+            topics::look(copier, look).await?;
+        }
+        copier.unmirrored.borrow_mut().extend(refusals);
         Ok(())
     }
 
@@ -195,6 +216,7 @@ async fn copy_groups(copier: &Copier, previous: Option<GroupSnapshot>) -> Result
     }
 
     while !snapshot.is_covered(copier) {
+        snapshot.report_wait(copier);
         sleep(COVERAGE_CHECK_PAUSE).await;
     }
     let omissions = snapshot.commit(copier).await?;
@@ -218,6 +240,7 @@ async fn follow_the_rest(copier: &Copier, copies_access: bool, schemas: Option<S
         if let Some(copy_schemas) = schemas {
             problems.extend(copy_schemas().await);
         }
+        problems.iter().for_each(|problem| copier.warn(format!("{}: {}", problem.kind.name(), problem.text)));
         copier.shared_problems.replace(problems);
         sleep(SLOW_ROUND).await;
     }

@@ -25,12 +25,14 @@ use ouzel_toolkit::kafka::RunError;
 
 use crate::catalog::{Bound, Catalog};
 use crate::copier::Copier;
-use crate::endpoint::CONCURRENCY;
+use crate::endpoint::{CONCURRENCY, Endpoint};
 use crate::error::MirrorError;
 use crate::topics;
 
 /// How long an open transaction may hold up all groups. Kafka aborts one after 15 minutes at the latest, unless it hangs.
 const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(20 * 60);
+/// How long it may do so before the status says so.
+const TRANSACTION_WAIT_REPORTED: Duration = Duration::from_secs(20);
 /// The groups that a problem names.
 const NAMED_GROUP_COUNT_MAX: usize = 3;
 
@@ -73,17 +75,9 @@ impl GroupSnapshot {
             topics::mirrors(copier).await?.into_iter().filter(|one| one.state.phase == MirrorPhase::Following);
         let mirrors = BTreeMap::from_iter(following.map(|mirror| (mirror.name.clone(), mirror)));
 
-        let listed = list(&mut source.lease()).await.map_err(|error| source.failed(error))?;
-        let reads = stream::iter(listed.into_iter().filter(|(name, _)| copier.selection.has_group(name)))
-            .map(async |(name, listing)| {
-                let group = settled(read_group(&mut source.lease(), &name, listing).await)?;
-                Ok::<_, RunError>((name, group))
-            })
-            .buffer_unordered(CONCURRENCY);
-
         let mut groups = BTreeMap::new();
         let mut unreadable = Vec::new();
-        for (name, group) in reads.try_collect::<Vec<_>>().await.map_err(|error| source.failed(error))? {
+        for (name, group) in read_groups(copier, source).await? {
             match group {
                 Err(reason) => {
                     unreadable.push(format!("cannot read the offsets of group {name} on the source: {reason}"))
@@ -112,6 +106,42 @@ impl GroupSnapshot {
             }
             None => knows_all_topics || copier.is_promoted(&place.0),
         })
+    }
+
+    /// Reports each partition whose open transaction has kept the snapshot from being covered for a while.
+    pub(crate) fn report_wait(&self, copier: &Copier) {
+        if self.taken_at.elapsed() < TRANSACTION_WAIT_REPORTED {
+            return;
+        }
+        for (place, watermark) in &self.watermarks {
+            if copier.partition(place).is_some_and(|one| one.is_at_stable_end.get() && !one.has_reached(*watermark)) {
+                let text =
+                    format!("no group is being copied until the open transaction in partition {} has ended", place.1);
+                copier.set_problem(&place.0, MirrorProblemKind::Group, Some(text));
+            }
+        }
+    }
+
+    /// Returns the groups that have a copied offset here which the source no longer has, each with one such partition.
+    /// It may have expired, or somebody may have deleted it to make the group start over.
+    pub(crate) async fn deleted_offsets(&self, copier: &Copier) -> Result<Vec<(String, Place)>, MirrorError> {
+        let mut deleted = Vec::new();
+        for (name, ours) in read_groups(copier, &copier.target).await? {
+            let Ok(mut ours) = ours else { continue };
+            let theirs = self.groups.get(&name);
+            ours.offsets.retain(|place, _| {
+                self.mirrors.contains_key(&place.0) && !theirs.is_some_and(|group| group.offsets.contains_key(place))
+            });
+            let Some(place) = ours.offsets.keys().next() else { continue };
+
+            // A request without offsets changes nothing, and tells whether the group's offsets are copies.
+            let mut request = self.request(&name, &ours);
+            request.topics.iter_mut().for_each(|topic| topic.offsets.clear());
+            if copier.admin.mirror_group(&request).await.is_ok_and(|outcome| outcome == MirrorGroupOutcome::Copied) {
+                deleted.push((name, place.clone()));
+            }
+        }
+        Ok(deleted)
     }
 
     /// Commits the offsets here. Returns the groups that were left out.
@@ -210,10 +240,28 @@ async fn commit_group(admin: &Admin, request: &MirrorGroupRequest) -> Result<Mir
     if outcome == MirrorGroupOutcome::HasOwnOffsets && request.topics.len() > 1 {
         for topic in &request.topics {
             let group = request.group.clone();
-            admin.mirror_group(&MirrorGroupRequest { group, topics: vec![topic.clone()], ..*request }).await?;
+            let part = MirrorGroupRequest { group, topics: vec![topic.clone()], ..*request };
+            if admin.mirror_group(&part).await? == MirrorGroupOutcome::Fenced {
+                return Ok(MirrorGroupOutcome::Fenced);
+            }
         }
     }
     Ok(outcome)
+}
+
+/// Returns the selected groups of a cluster, each with its offsets or the reason why they cannot be read.
+async fn read_groups(
+    copier: &Copier,
+    cluster: &Endpoint,
+) -> Result<Vec<(String, Result<SourceGroup, String>)>, MirrorError> {
+    let listed = list(&mut cluster.lease()).await.map_err(|error| cluster.failed(error))?;
+    let reads = stream::iter(listed.into_iter().filter(|(name, _)| copier.selection.has_group(name)))
+        .map(async |(name, listing)| {
+            let group = settled(read_group(&mut cluster.lease(), &name, listing).await)?;
+            Ok::<_, RunError>((name, group))
+        })
+        .buffer_unordered(CONCURRENCY);
+    reads.try_collect().await.map_err(|error| cluster.failed(error))
 }
 
 async fn read_group(side: &mut Side, name: &str, listing: Listing) -> Result<SourceGroup, RunError> {

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 
 use ouzel_migration::reader::{Entry, ReadError, Reader};
+use ouzel_migration::side::Side;
 use ouzel_migration::topics::{Partition, Place};
 use ouzel_protocol::{NodeId, Offset};
 
@@ -77,21 +78,46 @@ impl From<ReadError> for Mismatch {
 
 impl LogPair<'_> {
     /// Proves that the copy, which ends at `end`, has the same last record as the original, and misses none after it.
-    /// Returns false if there is no such record to compare, because the original no longer has any of them.
-    pub(crate) async fn prove_tail(&self, start: Offset, end: Offset) -> Result<bool, Mismatch> {
+    /// The comparison has no match if the original no longer has any of the copy's records.
+    ///
+    /// After a difference, it looks further back until it finds no earlier one, so that the user learns where the
+    /// two histories part.
+    pub(crate) async fn prove_tail(&self, start: Offset, end: Offset) -> Result<Comparison, Mismatch> {
         let mut from = end;
         let mut window = 4_u64;
+        let mut difference = None;
+        let mut comparison = Comparison::default();
         while from > start {
             from = start.max(Offset(end.0.saturating_sub(window)));
-            let mut comparison = Comparison::default();
-            self.compare(from..end, &mut comparison).await?;
-            comparison.check_missing()?;
-            if comparison.matched > 0 {
-                return Ok(true);
-            }
             window = window.saturating_mul(16);
+            comparison = Comparison::default();
+            match self.compare(from..end, &mut comparison).await.and_then(|()| comparison.check_missing()) {
+                Ok(()) if comparison.matched > 0 => break,
+                Ok(()) => {}
+                Err(Mismatch::Differs(text)) if difference.as_ref() != Some(&text) => difference = Some(text),
+                Err(_) if difference.is_some() => break,
+                Err(unreadable) => return Err(unreadable),
+            }
         }
-        Ok(false)
+        difference.map_or(Ok(comparison), |text| Err(Mismatch::Differs(text)))
+    }
+
+    /// Proves that compaction explains the records that only the copy has: the original must have a later record with
+    /// the same key in `rest`, which are its offsets after the copy's end.
+    pub(crate) async fn prove_superseded(&self, rest: Range<Offset>, mut tail: Comparison) -> Result<(), Mismatch> {
+        let mut side = self.original.cluster.lease();
+        let mut original = self.reader(self.original, &mut side, &rest);
+        while !tail.surplus.is_empty() {
+            let Some(entry) = original.next().await? else {
+                let offset = tail.surplus.values().min().expect("there is a surplus");
+                let name = self.copy.cluster.name;
+                return Err(Mismatch::Differs(format!("only {name} has the key of the record at offset {offset}")));
+            };
+            if let Some(key) = entry.key {
+                tail.surplus.remove(&key);
+            }
+        }
+        Ok(())
     }
 
     /// Compares a range of offsets, which must begin where the earlier ranges of `comparison` ended.
@@ -129,20 +155,9 @@ impl LogPair<'_> {
 
     /// Reads a range once. Returns false if it has too many unmatched keys.
     async fn compare_once(&self, range: Range<Offset>, pass: Pass, found: &mut Comparison) -> Result<bool, Mismatch> {
-        let partition =
-            |log: Log<'_>| Partition { leader: log.leader, start: Offset::ZERO, stable_end: range.end, end: range.end };
         let (mut original_side, mut copy_side) = (self.original.cluster.lease(), self.copy.cluster.lease());
-        let mut original = Reader::new(
-            self.original.cluster.name,
-            &mut original_side,
-            self.place,
-            partition(self.original),
-            self.bytes,
-        );
-        let mut copy =
-            Reader::new(self.copy.cluster.name, &mut copy_side, self.place, partition(self.copy), self.bytes);
-        original.seek(range.start);
-        copy.seek(range.start);
+        let mut original = self.reader(self.original, &mut original_side, &range);
+        let mut copy = self.reader(self.copy, &mut copy_side, &range);
 
         let (mut ours, mut theirs) = (copy.next().await?, original.next().await?);
         while let Some(offset) = [ours, theirs].iter().flatten().map(|entry| entry.offset).min() {
@@ -165,6 +180,13 @@ impl LogPair<'_> {
         }
         found.surplus.retain(|_, offset| *offset >= original.partition.start);
         Ok(true)
+    }
+
+    fn reader<'a>(&'a self, log: Log<'_>, side: &'a mut Side, range: &Range<Offset>) -> Reader<'a> {
+        let partition = Partition { leader: log.leader, start: Offset::ZERO, stable_end: range.end, end: range.end };
+        let mut reader = Reader::new(log.cluster.name, side, self.place, partition, self.bytes);
+        reader.seek(range.start);
+        reader
     }
 
     /// Judges the records at one offset, of which there is at least one.

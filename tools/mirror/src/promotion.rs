@@ -3,7 +3,7 @@
 //! The long part, comparing the history, comes first, while the source may still be in use. Only the tail is copied and
 //! compared after it has become idle. Nothing changes until the last request, so an interrupted run can just be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -91,11 +91,8 @@ impl Plan {
     pub async fn with_source(copier: &Copier, copies_schemas: bool) -> Result<Plan, MirrorError> {
         copier.refresh_catalogs().await?;
         let mut plan = Plan::of(topics::mirrors(copier).await?);
-        for name in copier.source_catalog().topics.keys() {
-            if !plan.promoted.contains(name) && !plan.mirrors.iter().any(|mirror| mirror.name == *name) {
-                plan.blockers
-                    .push(format!("topic {name} has no mirror here; copy it first, or add --skip-topic {name}"));
-            }
+        for name in plan.missing_topics(copier) {
+            plan.blockers.push(format!("topic {name} has no mirror here; copy it first, or add --skip-topic {name}"));
         }
 
         // The promotion finds the other kinds of problem by itself, if they still exist.
@@ -109,6 +106,12 @@ impl Plan {
             plan.activity = SourceState::read(copier).await?.activity;
         }
         Ok(plan)
+    }
+
+    /// Returns the selected topics of the source that the plan doesn't cover.
+    fn missing_topics(&self, copier: &Copier) -> Vec<String> {
+        let planned = BTreeSet::from_iter(self.mirrors.iter().map(|mirror| &mirror.name).chain(&self.promoted));
+        copier.source_catalog().topics.keys().filter(|name| !planned.contains(name)).cloned().collect()
     }
 }
 
@@ -166,6 +169,7 @@ impl Promotion<'_, '_> {
             }
             let last = SourceState::read(copier).await?;
             if last.changes_since(&state).is_empty() {
+                self.check_new_topics()?;
                 self.check_keys()?;
                 self.check_losses()?;
                 return self.copy_groups(&last.groups).await;
@@ -265,6 +269,12 @@ impl Promotion<'_, '_> {
         unless_blocked(blockers)
     }
 
+    /// Fails if the source has a topic that it didn't have for the plan, because applications would miss it here.
+    fn check_new_topics(&self) -> Result<(), MirrorError> {
+        let describe = |name| format!("topic {name} is new on the source; run the command again once it has a mirror");
+        unless_blocked(self.plan.missing_topics(self.copier).into_iter().map(describe).collect())
+    }
+
     fn check_keys(&self) -> Result<(), MirrorError> {
         let mismatches = self.compared.iter().filter_map(|(place, (_, all))| Some((place, all.check_keys().err()?)));
         unless_blocked(mismatches.map(|(place, mismatch)| describe(place, &mismatch)).collect())
@@ -320,6 +330,13 @@ impl Promotion<'_, '_> {
                 },
                 _ => blockers.push(omission.describe(name)),
             }
+        }
+
+        for (name, (topic, index)) in groups.deleted_offsets(self.copier).await? {
+            self.copier.warn(format!(
+                "group {name} keeps its last copied offset in topic {topic} partition {index}, which the source no \
+                 longer has; if it was meant to start over, delete the group here too"
+            ));
         }
         unless_blocked(blockers)
     }

@@ -8,7 +8,7 @@ use ouzel_protocol::native::{ImportRequest, MirrorProblemKind};
 
 use crate::catalog::{Bound, offset_of};
 use crate::copier::Copier;
-use crate::history::{LogPair, Mismatch};
+use crate::history::{Comparison, LogPair, Mismatch};
 use crate::partition::{MirrorPartition, Position, Stage};
 use crate::reports;
 
@@ -51,14 +51,19 @@ async fn find_position(copier: &Copier, partition: &MirrorPartition) -> Result<P
     Ok(Position { leader, end, source_start, imported_start: Offset::ZERO })
 }
 
-/// Proves that a copy that ends at `end` is a prefix of an original that starts at `start`. Returns whether they have a
-/// record in common.
-pub(crate) async fn prove_prefix(logs: &LogPair<'_>, start: Offset, end: Offset) -> Result<bool, Mismatch> {
+/// Proves that a copy that ends at `end` is a prefix of an original that starts at `start`. Returns the comparison of
+/// their last common records.
+pub(crate) async fn prove_prefix(logs: &LogPair<'_>, start: Offset, end: Offset) -> Result<Comparison, Mismatch> {
     let original = logs.original;
     let name = original.cluster.name;
-    if offset_of(original.cluster, logs.place, original.leader, Bound::StableEnd).await? < end {
+    let stable_end = offset_of(original.cluster, logs.place, original.leader, Bound::StableEnd).await?;
+    if stable_end < end {
         let high_watermark = offset_of(original.cluster, logs.place, original.leader, Bound::HighWatermark).await?;
         if high_watermark < end {
+            // The histories may part even earlier.
+            if let Err(earlier @ Mismatch::Differs(_)) = logs.prove_tail(start, stable_end).await {
+                return Err(earlier);
+            }
             let copy = logs.copy.cluster.name;
             return Err(Mismatch::Differs(format!("{name} ends at offset {high_watermark}, but {copy} at {end}")));
         }

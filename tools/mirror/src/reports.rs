@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ouzel_migration::topics::Place;
-use ouzel_protocol::native::{MIRROR_TOPIC_COUNT_MAX, MirrorChange, MirrorPhase, MirrorProblem, MirrorReport};
+use ouzel_protocol::native::{
+    MIRROR_TOPIC_COUNT_MAX, MirrorChange, MirrorPhase, MirrorProblem, MirrorProblemKind, MirrorReport,
+};
 use ouzel_protocol::{Offset, TopicId};
 
 use crate::copier::{Copier, MirrorTopic, Progress};
@@ -46,7 +48,7 @@ impl Reporter {
         let mut progress = Progress { is_caught_up: true, ..Progress::default() };
         for (name, topic) in copier.topics.borrow().iter() {
             let report = self.report_of(copier, topic, &watermarks);
-            report.problems.iter().for_each(|problem| copier.warn(describe(name, problem)));
+            own_problems(topic).iter().for_each(|problem| copier.warn(describe(name, problem)));
 
             let is_mirror = topic.description.state.phase != MirrorPhase::Promoted;
             let is_news = self.reports.get(name).is_none_or(|last| {
@@ -59,7 +61,7 @@ impl Reporter {
             }
             if is_mirror {
                 progress.topics += 1;
-                progress.lag += report.lag;
+                progress.lag = progress.lag.saturating_add(report.lag);
                 progress.is_caught_up &= report.synced_ms >= self.watermarks.read_ms.max(1);
             }
             reports.insert(name.clone(), report);
@@ -111,15 +113,34 @@ impl Reporter {
     }
 }
 
-/// Returns the problems that this copier sees in a topic.
+/// Returns the problems that this copier sees in a topic, including those that all mirrors share.
 pub(crate) fn problems(copier: &Copier, topic: &MirrorTopic) -> Vec<MirrorProblem> {
+    let mut problems = own_problems(topic);
+    if topic.description.state.phase != MirrorPhase::Promoted {
+        problems.extend(copier.shared_problems.borrow().iter().cloned());
+        problems.extend(unmirrored(copier));
+    }
+    problems
+}
+
+/// Returns the topics without a mirror as one problem. They have no report of their own, so the mirrors carry it.
+fn unmirrored(copier: &Copier) -> Option<MirrorProblem> {
+    let topics = copier.unmirrored.borrow();
+    let (name, reason) = topics.first_key_value()?;
+    let text = match topics.len() {
+        1 => format!("topic {name} is not mirrored, because {reason}"),
+        count => format!("{count} topics are not mirrored (see the copier's log), such as {name}, because {reason}"),
+    };
+    Some(MirrorProblem { kind: MirrorProblemKind::Unmirrored, partition: None, text })
+}
+
+fn own_problems(topic: &MirrorTopic) -> Vec<MirrorProblem> {
     let whole =
         topic.problems.iter().map(|(kind, text)| MirrorProblem { kind: *kind, partition: None, text: text.clone() });
     let mut problems = Vec::from_iter(whole);
     if topic.description.state.phase != MirrorPhase::Promoted {
         problems.extend(topic.partitions.iter().flat_map(|partition| partition.findings.borrow().clone()));
         problems.extend(topic.partitions.iter().filter_map(|partition| partition.stall()).take(STALL_COUNT_MAX));
-        problems.extend(copier.shared_problems.borrow().iter().cloned());
     }
     problems
 }

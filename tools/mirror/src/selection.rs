@@ -32,6 +32,12 @@ impl Selection {
         !is_internal && (self.topics.is_empty() || matches(&self.topics, name)) && !matches(&self.skipped_topics, name)
     }
 
+    /// Returns the values of `--topic` that match none of these names.
+    pub(crate) fn unmatched_topics<'a>(&self, names: impl Iterator<Item = &'a String> + Clone) -> Vec<&String> {
+        let is_unmatched = |pattern: &&String| !names.clone().any(|name| matches(std::slice::from_ref(pattern), name));
+        self.topics.iter().filter(is_unmatched).collect()
+    }
+
     pub(crate) fn has_group(&self, name: &str) -> bool {
         !matches(&self.skipped_groups, name)
     }

@@ -1,6 +1,7 @@
 //! Matches the source's topics with the mirrors here: creates the missing ones, adds partitions, and notices topics that
 //! were deleted or recreated.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -30,7 +31,7 @@ pub(crate) async fn look(copier: &Copier, look: Look) -> Result<(), MirrorError>
     copier.refresh_catalogs().await?;
     let source = copier.source_catalog();
     if look.creates_mirrors {
-        create_mirrors(copier, &source).await?;
+        copier.unmirrored.replace(create_mirrors(copier, &source).await?);
     }
     load(copier).await?;
 
@@ -65,8 +66,10 @@ pub(crate) async fn mirrors(copier: &Copier) -> Result<Vec<MirrorDescription>, M
     Ok(mirrors)
 }
 
-async fn create_mirrors(copier: &Copier, source: &Catalog) -> Result<(), MirrorError> {
+/// Creates the missing mirrors. Returns the topics for which the broker refuses, each with its reason.
+async fn create_mirrors(copier: &Copier, source: &Catalog) -> Result<BTreeMap<String, String>, MirrorError> {
     let target = Rc::clone(&copier.target_catalog.borrow());
+    let mut refusals = BTreeMap::new();
     for (name, listed) in &source.topics {
         if target.topics.contains_key(name) || listed.leaders.is_empty() {
             continue;
@@ -77,10 +80,10 @@ async fn create_mirrors(copier: &Copier, source: &Catalog) -> Result<(), MirrorE
         match copier.admin.alter_mirrors(&MirrorChange::Create { name: name.clone(), partitions, source }).await {
             Ok(()) => copier.note(format!("created mirror {name} with {}", counted(partitions, "partition"))),
             Err(error) if error.is_retriable() || error.is_denied() => return Err(error.into()),
-            Err(error) => copier.warn(format!("cannot create mirror {name}: {error}")),
+            Err(error) => drop(refusals.insert(name.clone(), format!("its mirror cannot be created: {error}"))),
         }
     }
-    Ok(())
+    Ok(refusals)
 }
 
 /// Replaces the copier's topics with the current ones, and keeps what it knows about those that haven't changed.

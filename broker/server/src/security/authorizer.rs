@@ -199,14 +199,14 @@ impl Authorizer {
         self.allows(Operation::Describe, Resource::topic(name))
     }
 
-    /// Returns as much of a mirror as this client may see. Some problems name groups, users and subjects that have
-    /// nothing to do with the topic, so their text needs the right to describe the cluster.
+    /// Returns as much of a mirror as this client may see. Some problems name groups, users, subjects or other
+    /// topics, so their text needs the right to describe the cluster.
     pub fn view_of_mirror(&self, mut mirror: MirrorDescription) -> Option<MirrorDescription> {
-        use MirrorProblemKind::{Access, Group, Schema};
+        use MirrorProblemKind::{Access, Group, Schema, Unmirrored};
 
         if !self.allows(Operation::Describe, Resource::CLUSTER) {
             let problems = mirror.report.problems.iter_mut();
-            for problem in problems.filter(|problem| matches!(problem.kind, Access | Group | Schema)) {
+            for problem in problems.filter(|problem| matches!(problem.kind, Access | Group | Schema | Unmirrored)) {
                 "the details need the right to describe the cluster".clone_into(&mut problem.text);
             }
         }

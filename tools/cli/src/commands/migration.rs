@@ -32,7 +32,7 @@ pub(crate) enum MigrationCommand {
     /// Compare a Kafka cluster with its copy in ouzel, and exit with 0 if you can cut over without losing anything
     #[command(after_help = "\
 Compares topics, partition counts, effective settings, every record, group offsets, ACLs, users and quotas, without \
-changing either cluster. --bootstrap must point at ouzel's Kafka port, and defaults to 127.0.0.1:9092.
+changing either cluster.
 
 Examples:
   ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092
@@ -86,6 +86,10 @@ pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &Bro
 }
 
 impl SourceArgs {
+    pub(crate) fn has_profile(&self) -> bool {
+        self.source_profile.is_some()
+    }
+
     /// Returns the source. It never gets a login from the flags or the environment, because those are ouzel's.
     pub(crate) fn target(&self) -> Result<Target> {
         let (stored, login) = self.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();

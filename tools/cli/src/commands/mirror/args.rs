@@ -1,6 +1,7 @@
 //! The flags of `ouzel mirror`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use ouzel_mirror::Selection;
@@ -15,7 +16,7 @@ pub(crate) enum MirrorCommand {
     /// Copy topics and groups from another cluster at the same offsets, and keep following it
     #[command(after_help = "\
 Each topic of the source becomes a read-only mirror here. The copier keeps no state of its own, so you can stop it at \
-any time, or run two. --bootstrap must point at ouzel's Kafka port, and defaults to 127.0.0.1:9092.
+any time, or run two.
 
 Examples:
   ouzel mirror run --source kafka.lan:9092 --bootstrap ouzel.lan:9092
@@ -51,9 +52,8 @@ pub(crate) struct RunArgs {
     /// Also copy ACLs and quotas, except for ACLs on the cluster
     #[arg(long)]
     pub(super) access: bool,
-    /// Also copy the schemas of the registry at this URL, with their ids
-    #[arg(long, value_name = "URL")]
-    pub(super) schemas: Option<String>,
+    #[command(flatten)]
+    pub(super) schemas: SourceRegistryArgs,
     /// Turn topics here back into mirrors of the topics that were promoted from them, without copying them again
     #[arg(long)]
     pub(super) adopt: bool,
@@ -100,13 +100,23 @@ pub(crate) struct PromoteArgs {
     /// Only compare the last record of each partition, instead of reading everything from both clusters
     #[arg(long)]
     pub(super) tail_only: bool,
-    /// Also copy the last schemas of the registry at this URL
-    #[arg(long, value_name = "URL")]
-    pub(super) schemas: Option<String>,
+    #[command(flatten)]
+    pub(super) schemas: SourceRegistryArgs,
     #[command(flatten)]
     pub(super) confirm: ConfirmArgs,
     #[command(flatten)]
     pub(super) selection: Selection,
+}
+
+/// The source's schema registry.
+#[derive(Debug, Args)]
+pub(super) struct SourceRegistryArgs {
+    /// Also copy the schemas of the registry at this URL, with their ids
+    #[arg(long = "schemas", id = "schemas", value_name = "URL")]
+    pub(super) url: Option<String>,
+    /// Trust this CA for the registry of --schemas
+    #[arg(long = "schemas-ca-file", id = "schemas_ca_file", value_name = "FILE", requires = "schemas")]
+    pub(super) ca_file: Option<PathBuf>,
 }
 
 fn parse_rate(text: &str) -> Result<u64, String> {

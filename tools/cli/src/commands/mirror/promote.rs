@@ -21,13 +21,14 @@ const REASON_COUNT_MAX: usize = 20;
 
 pub(super) async fn run(args: &PromoteArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
     let admin = connect(broker).await?.admin();
-    let schemas = args.schemas.as_deref().map(|url| Schemas::new(url, broker)).transpose()?;
+    let schemas = Schemas::new(&args.schemas, broker)?;
     let (copier, plan) = if args.accept_loss {
         let mut mirrors = admin.mirrors().await?;
         mirrors.retain(|mirror| args.selection.has_topic(&mirror.name));
         (None, Plan::of(mirrors))
     } else {
-        let copier = connect_copier(&args.source, &args.selection, broker, json).await?;
+        let remedy = "if it is gone for good, promote without it, with --accept-loss in place of the source";
+        let copier = connect_copier(&args.source, &args.selection, broker, remedy, json).await?;
         let plan = Plan::with_source(&copier, schemas.is_some()).await?;
         (Some(copier), plan)
     };

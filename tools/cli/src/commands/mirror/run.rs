@@ -2,10 +2,12 @@
 
 use std::cell::Cell;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use futures_util::FutureExt;
-use ouzel_mirror::{Copier, Event, FollowOptions, Progress, Selection, follow};
+use ouzel_client::ClientError;
+use ouzel_mirror::{Copier, Event, FollowOptions, MirrorError, Progress, Selection, follow};
 use ouzel_protocol::units::{counted, human_age, human_bytes};
+use ouzel_toolkit::kafka::RunError;
 use ouzel_toolkit::numbers::grouped;
 use tokio::net::TcpListener;
 
@@ -24,9 +26,9 @@ pub(super) async fn run(args: &RunArgs, broker: &BrokerArgs, json: bool) -> Resu
         ouzel_protocol::mutation::select_for_process(mutation);
     }
 
-    let copier = connect_copier(&args.source, &args.selection, broker, json).await?;
+    let copier = connect_copier(&args.source, &args.selection, broker, "check its address", json).await?;
     let mut signals = Signals::new()?;
-    let schemas = args.schemas.as_deref().map(|url| Schemas::new(url, broker)).transpose()?;
+    let schemas = Schemas::new(&args.schemas, broker)?;
     let copy_schemas = schemas.as_ref().map(|schemas| move || schemas.copy().boxed_local());
     let metrics = match args.metrics {
         Some(address) => Some(TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?),
@@ -47,10 +49,12 @@ pub(super) async fn run(args: &RunArgs, broker: &BrokerArgs, json: bool) -> Resu
 }
 
 /// Connects to both clusters. Fails early if this one has no mirrors, because it is too old or the user may not see it.
+/// `remedy` is the advice for a source that cannot be reached.
 pub(super) async fn connect_copier(
     source: &SourceArgs,
     selection: &Selection,
     broker: &BrokerArgs,
+    remedy: &str,
     json: bool,
 ) -> Result<Copier> {
     let admin = connect(broker).await?.admin();
@@ -68,11 +72,24 @@ pub(super) async fn connect_copier(
             }
         }
     };
-    Ok(Copier::connect(&source.target()?, &ouzel_target(broker)?, admin, selection.clone(), Box::new(show)).await?)
+    let (from, to) = (source.target()?, ouzel_target(broker)?);
+    let copier = Copier::connect(&from, &to, admin, selection.clone(), Box::new(show));
+    copier.await.map_err(|error| match &error {
+        MirrorError::NoSource(cause) if matches!(**cause, RunError::Opening(ClientError::Connect { .. })) => {
+            anyhow!("{error}; {remedy}")
+        }
+        MirrorError::NoSource(_) if !source.has_profile() => {
+            anyhow!("{error}; a source with TLS or a login needs --source-profile (see `ouzel profile set --help`)")
+        }
+        _ => error.into(),
+    })
 }
 
 fn describe(Progress { topics, lag, is_caught_up, bytes_per_second, time_left }: Progress) -> String {
     let mirrors = counted(topics, "mirror");
+    if topics == 0 {
+        return "no mirrors; waiting for topics to copy".to_owned();
+    }
     if is_caught_up {
         return format!("{mirrors} caught up; following the source");
     }

@@ -8,6 +8,7 @@ use ouzel_protocol::units::counted;
 use tokio::sync::{Mutex, watch};
 use tokio::time::sleep;
 
+use super::args::SourceRegistryArgs;
 use crate::connect::BrokerArgs;
 use crate::printable::printable;
 use crate::registry::{Copier, CopyOptions, CopyReport, Registry};
@@ -33,11 +34,12 @@ struct State {
 }
 
 impl Schemas {
-    /// Checks the URL and its login, but does not connect yet.
-    pub(super) fn new(url: &str, broker: &BrokerArgs) -> Result<Schemas> {
+    /// Checks the URL and its login, but does not connect yet. Returns `None` if no schemas are to be copied.
+    pub(super) fn new(args: &SourceRegistryArgs, broker: &BrokerArgs) -> Result<Option<Schemas>> {
+        let Some(url) = &args.url else { return Ok(None) };
         // The copier borrows both registries, and is needed until the process ends.
-        let source = Box::leak(Box::new(Registry::at_url("--schemas", url, None)?));
-        Ok(Schemas { source, broker: broker.clone(), state: Mutex::default() })
+        let source = Box::leak(Box::new(Registry::at_url("--schemas", url, args.ca_file.as_deref())?));
+        Ok(Some(Schemas { source, broker: broker.clone(), state: Mutex::default() }))
     }
 
     /// Copies the schemas that are missing here, and returns at most two problems.

@@ -20,6 +20,7 @@ const SILENCE_MS_MAX: u64 = 120_000;
 pub(super) async fn run(args: &StatusArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
     let mut mirrors = connect(broker).await?.admin().mirrors().await?;
     mirrors.retain(|mirror| args.topics.is_empty() || matches(&args.topics, &mirror.name));
+    ensure!(args.topics.is_empty() || !mirrors.is_empty(), "no mirror matches --topic");
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));
     let is_blocked = |mirror: &&MirrorDescription| mirror.report.problems.iter().any(|one| one.kind.blocks_promotion());
     let blocked_count = mirrors.iter().filter(is_blocked).count();
@@ -32,7 +33,7 @@ pub(super) async fn run(args: &StatusArgs, broker: &BrokerArgs, json: bool) -> R
         print_line(&text(&mirrors))
     };
     // A closed stdout counts as a success, so the result comes first.
-    ensure!(blocked_count == 0, "{} cannot be promoted without loss", counted(blocked_count, "mirror"));
+    ensure!(blocked_count == 0, "a problem would block the promotion of {}", counted(blocked_count, "mirror"));
     printed
 }
 
@@ -58,6 +59,10 @@ pub(super) fn text(mirrors: &[MirrorDescription]) -> String {
         }
     }
     for ((kind, partition, text), topics) in &problems {
+        if *kind == MirrorProblemKind::Unmirrored {
+            lines.push(printable(&format!("{}: {text}", kind.name())));
+            continue;
+        }
         let subject = if let [topic] = topics[..] { topic.to_owned() } else { counted(topics.len(), "topic") };
         let partition = partition.map(|index| format!(" partition {index}")).unwrap_or_default();
         lines.push(printable(&format!("{}: {subject}{partition}: {text}", kind.name())));
