@@ -1,3 +1,3 @@
-"""The benchmarks behind bench/bars, bench/chart, bench/compare, bench/transactions, bench/tiers and bench/queues. They
-start brokers and install clients with the modules of ci/harness.
+"""The benchmarks behind bench/bars, bench/chart, bench/compare, bench/transactions, bench/tiers, bench/queues and
+bench/mirror. They start brokers and install clients with the modules of ci/harness.
 """

@@ -85,11 +85,6 @@ class Broker(Child):
         self.kill()
         return self.start()
 
-    def memory_bytes(self, field="VmRSS"):
-        """Returns a field of /proc/PID/status."""
-        with open(f"/proc/{self.process.pid}/status") as status:
-            return next(int(line.split()[1]) for line in status if line.startswith(field + ":")) * 1024
-
     def device_bytes(self):
         """Returns the bytes that the process has read from disks, and the bytes that it has written to them."""
         with open(f"/proc/{self.process.pid}/io") as file:

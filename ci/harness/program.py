@@ -30,6 +30,11 @@ class Child:
             fields = stat.read().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
+    def memory_bytes(self, field="VmRSS"):
+        """Returns a field of /proc/PID/status."""
+        with open(f"/proc/{self.process.pid}/status") as status:
+            return next(int(line.split()[1]) for line in status if line.startswith(field + ":")) * 1024
+
     def kill(self):
         """Sends SIGKILL and waits for the end."""
         if self.runs():

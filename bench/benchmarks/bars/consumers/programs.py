@@ -1,4 +1,4 @@
-"""The stock consumers and the proxy, which all run on the generator's core.
+"""The stock consumers and the proxy, which run on the generator's core by default.
 
   BOOTSTRAP TOPIC RATE PARTITIONS...  Starts a consumer with default settings for each comma-separated list of
                                       partitions. They start 0.8 s apart, so that they do not fetch in lockstep. Each
@@ -18,7 +18,7 @@ import functools
 import os
 import tempfile
 
-from benchmarks.measuring import GENERATOR_CORE, Missing
+from benchmarks.measuring import BROKER_CORE, GENERATOR_CORE, Missing
 from harness import command, install
 from harness.ports import free_ports
 from harness.program import Program
@@ -46,10 +46,11 @@ def commands():
 class Counting(Program):
     """One of the programs, which runs until the end of its `with` block."""
 
-    def __init__(self, name, *arguments):
+    def __init__(self, name, *arguments, on_broker_core=False):
         self.name, self.errors = name, tempfile.NamedTemporaryFile("r")
         # The idle policy keeps them from delaying the latency probe, which has the same core.
-        words = ["taskset", "-c", GENERATOR_CORE, "chrt", "--idle", 0, *commands()[name], *arguments]
+        placement = [BROKER_CORE] if on_broker_core else [GENERATOR_CORE, "chrt", "--idle", 0]
+        words = ["taskset", "-c", *placement, *commands()[name], *arguments]
         super().__init__(list(map(str, words)), self.errors.name, responds=True)
 
     def __enter__(self):
@@ -77,10 +78,10 @@ def consumers(client, bootstrap, topic, assignments, rate=0):
 
 
 @contextlib.contextmanager
-def proxy(server, round_trip_ms=0, bytes_per_s=0):
+def proxy(server, round_trip_ms=0, bytes_per_s=0, on_broker_core=False):
     """Yields a running proxy, which has a `bootstrap` address like a server."""
     port = free_ports()
-    with Counting("proxy", port, server.port, round_trip_ms, bytes_per_s) as program:
+    with Counting("proxy", port, server.port, round_trip_ms, bytes_per_s, on_broker_core=on_broker_core) as program:
         until(1, lambda: program.counts()["listening"], every_s=0.01)
         program.bootstrap = f"127.0.0.1:{port}"
         yield program
