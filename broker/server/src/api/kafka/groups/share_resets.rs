@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures_util::future::join;
 use ouzel_groups::limits::SHARE_PARTITION_COUNT_MAX;
 use ouzel_groups::{Effects, GroupCoordinator, GroupError, Now, ShareStarts, TopicPartition, TopicView, Topics};
 use ouzel_protocol::access::Operation;
@@ -13,7 +12,7 @@ use ouzel_protocol::kafka::{
     AlterShareOffsetsPartitionResponse, AlterShareOffsetsTopicResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DeleteShareOffsetsTopicResponse, KafkaError,
 };
-use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
+use ouzel_protocol::{Offset, PartitionIndex, TopicId};
 
 use super::commits::in_words;
 use super::{EncodeResult, Frame, at_group, encode_response};
@@ -81,19 +80,7 @@ async fn reset(
 ) -> Result<ShareStarts, ApiError> {
     check_count("partitions", offsets.len(), SHARE_PARTITION_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
 
-    // Loading a state truncates it at the end of its leader epoch, so a start offset needs the current epoch and cannot
-    // be past the end of the log.
-    let begun = coordinator.state().shard.now();
-    let all_at = |spec: OffsetSpec| offsets.keys().map(move |at| (*at, spec));
-    let look_up = |spec| coordinator.host.look_up_offsets(all_at(spec), begun);
-    let (mut starts, log_starts) = join(look_up(OffsetSpec::Latest), look_up(OffsetSpec::Earliest)).await;
-    let clamped = starts.iter_mut().for_each_paced(|(at, start)| {
-        // Offsets below the log's start would count as expired jobs.
-        let log_start = log_starts.get(at).map_or(Offset::ZERO, |found| found.offset);
-        start.offset = offsets[at].max(log_start).min(start.offset);
-    });
-    clamped.await;
-
+    let starts = coordinator.host.look_up_starts(offsets).await;
     change(coordinator, |groups, now| groups.used_by(&frame.holder).reset_share(now, group_id, &starts)).await?;
     Ok(starts)
 }
