@@ -189,14 +189,19 @@ impl Command {
     /// Returns the number of partitions that the command creates, changes or deletes. Its time grows with them.
     pub fn partition_count(&self, image: &MetadataImage) -> usize {
         let count = match self {
-            Self::CreateTopic { partitions: 0, .. } => image.setting(ClusterKey::Partitions) as usize,
+            Self::CreateTopic { partitions: 0, .. }
+            | Self::AlterMirrors { change: MirrorChange::Create { partitions: 0, .. }, .. } => {
+                image.setting(ClusterKey::Partitions) as usize
+            }
             Self::CreateTopic { partitions, .. }
             | Self::BeginRestore { partitions, .. }
             | Self::AlterTopic { partitions: Some(partitions), .. }
             | Self::AlterMirrors { change: MirrorChange::Create { partitions, .. }, .. }
             | Self::AddAssigned { partitions, .. } => *partitions as usize,
             Self::AlterMirrors { change: MirrorChange::Report { reports }, .. } => {
-                reports.iter().map(|(_, report)| 1 + report.problems.len()).sum()
+                // The record repeats the lasting problems that are already stored.
+                let stored_count = |topic_id| image.mirror_reports.get(topic_id).map_or(0, |old| old.problems.len());
+                reports.iter().map(|(topic_id, report)| 1 + report.problems.len() + stored_count(topic_id)).sum()
             }
             Self::AlterMirrors { change, .. } => change.topic_count(),
             Self::CreateAssigned { replicas, .. } => replicas.len(),

@@ -17,7 +17,10 @@ pub(super) fn trim(problems: &mut Vec<MirrorProblem>, text_count: usize) {
         let count = counts.entry(problem.kind).or_insert(0);
         *count += 1;
         if *count > text_count {
-            problem.text = OMITTED_TEXT.to_owned();
+            // Lasting problems all stay, so a longer text could multiply the size of a request.
+            if problem.text.len() > OMITTED_TEXT.len() {
+                problem.text = OMITTED_TEXT.to_owned();
+            }
             return problem.kind.is_lasting() || *count == 1;
         }
 

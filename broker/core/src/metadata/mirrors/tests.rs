@@ -169,6 +169,27 @@ fn a_flood_of_problems_is_capped_without_hiding_a_kind_or_a_diverged_partition()
 }
 
 #[test]
+fn capping_a_report_never_makes_its_command_larger() {
+    let without_text = MirrorProblem { text: String::new(), ..problem(MirrorProblemKind::Lost, 0) };
+    let change = report(0, vec![without_text; 1_000]);
+    let (mut request, mut command) = (Vec::new(), Vec::new());
+    Command::AlterMirrors { change: change.clone(), drawn: 0, holder: Holder::UNKNOWN }.write(&mut request);
+    Command::alter_mirrors(change, 0, NOW_MS).write(&mut command);
+    assert_eq!(command.len(), request.len());
+}
+
+#[test]
+fn the_stored_problems_count_towards_the_size_of_a_proposal() {
+    let mut image = node_with_a_mirror();
+    let empty = Command::alter_mirrors(report(0, Vec::new()), 0, NOW_MS);
+    let count_before = empty.partition_count(&image);
+
+    let diverged = (0..100).map(|index| problem(MirrorProblemKind::Diverged, index));
+    alter(&mut image, report(0, diverged.collect()), 0).unwrap();
+    assert_eq!(empty.partition_count(&image), count_before + 100);
+}
+
+#[test]
 fn the_texts_of_all_reports_share_one_limit() {
     let mut image = node();
     let problems = vec![problem(MirrorProblemKind::Stalled, 0); MIRROR_PROBLEM_COUNT_MAX];
