@@ -234,12 +234,13 @@ impl TopicTable {
     }
 
     /// Returns the partition as [`owned`](Self::owned) does, for a producer's batch. The topic may have been adopted as
-    /// a mirror since the batch was checked.
+    /// a mirror since the batch was checked, but this shard may also be the last to hear of a promotion. So the error
+    /// is retriable, and it is the retry that gets rejected, with confirmed metadata (rule C1).
     pub(crate) fn owned_for_producer(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let image = self.image.borrow();
         let topic = image.topic(at.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         let partition = self.owned_of(topic, at)?;
-        if topic.is_mirror() { Err(ErrorCode::TopicIsMirror) } else { Ok(partition) }
+        if topic.is_mirror() { Err(ErrorCode::LeaderNotAvailable) } else { Ok(partition) }
     }
 
     /// Checks after a wait that this shard still owns a partition, in the same leader epoch (rule Q3).

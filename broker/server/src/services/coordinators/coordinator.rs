@@ -6,7 +6,7 @@
 //! records before it are durable. If an append fails, the state is ahead of the log, so the coordinator is unloaded:
 //! the waiting requests get an error that clients retry, and the next request loads a new coordinator from the log.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -41,6 +41,8 @@ pub(crate) struct Coordinator<M: StateMachine> {
     phase: RefCell<Phase<M>>,
     /// Set when the log was read, or when the coordinator was unloaded.
     loaded: Event,
+    /// Whether this node's metadata is at least as new as any with which the log's records were written.
+    has_caught_up: Cell<bool>,
     pub(super) stored: StoredSizes,
 }
 
@@ -146,8 +148,14 @@ impl<M: StateMachine> CoordinatorRef<M> {
 
     fn load(host: &Rc<Coordinators<M>>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator<M>> {
         let phase = RefCell::new(Phase::Loading);
-        let coordinator =
-            Rc::new(Coordinator { at, epoch, phase, loaded: Event::new(), stored: StoredSizes::default() });
+        let coordinator = Rc::new(Coordinator {
+            at,
+            epoch,
+            phase,
+            loaded: Event::new(),
+            has_caught_up: Cell::new(false),
+            stored: StoredSizes::default(),
+        });
         let earlier = host.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
         if let Some(earlier) = earlier {
             earlier.unload();
@@ -180,6 +188,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
         }
         self.coordinator.loaded.set();
         self.drop_deleted_topics().await;
+        self.coordinator.has_caught_up.set(true);
     }
 
     fn start_serving(&self, loaded: LoadedState<M>) {
@@ -207,7 +216,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
         snapshot::on_log_grown(self, tail_bytes);
     }
 
-    /// Forgets the topics that were deleted while the partition had no coordinator.
+    /// Catches up on the metadata, and forgets the topics that were deleted while the partition had no coordinator.
     async fn drop_deleted_topics(&self) {
         let state = self.state();
         // In a cluster, this node's metadata may lag, so an unknown topic may be a new one (rule G13).
@@ -319,6 +328,12 @@ impl<M: StateMachine> CoordinatorRef<M> {
             serving.enqueue(PendingEffects { effects: Effects::new(), framing, reader: Some(sender) });
         })?;
         durable.await.map_err(|_| CoordinatorError::Failed)
+    }
+
+    /// Returns whether this node knows every metadata change that the loaded state depends on. A coordinator already
+    /// serves requests before that.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.coordinator.has_caught_up.get()
     }
 
     /// Returns whether every change of the state is durable.

@@ -60,6 +60,11 @@ impl Groups {
 
         let at = state.topics.locate(coordinator)?.0;
         let coordinator = self.open(LeaderWait::begin(state), at).await.map_err(ErrorCode::from)?;
+        // After a failover, the log may have the final copy of a promotion that this node hasn't heard of yet.
+        if !coordinator.has_caught_up() {
+            return Err(ErrorCode::CoordinatorNotAvailable.into());
+        }
+
         let due = coordinator.direct(|groups, _| {
             // The shard publishes an image a moment before it tells its coordinators.
             groups.set_topics(state.topics.image());
