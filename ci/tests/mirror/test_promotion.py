@@ -1,11 +1,12 @@
 """`ouzel mirror promote`, and the way back with `--adopt`."""
 
 import concurrent.futures
+import time
 
 import pytest
 
-from harness.mirror_sides import eventually
-from harness.transactions import errors
+from harness.mirror_sides import WITHIN_S, eventually
+from harness.transactions import errors, records
 from harness.transactions.producer import Producer
 
 
@@ -152,14 +153,21 @@ def test_the_status_warns_if_the_source_grows_after_a_promotion(mirror, source):
     mirror.expect_problem("orders", "source-grew")
 
 
+@pytest.mark.slow
 def test_a_promotion_catches_up_with_a_busy_source_while_the_copier_is_running(mirror, source):
+    # The copier wins most imports, so with this many partitions the promotion is always proving one of them again.
+    partition_count = 24
+    source.grow("orders", partition_count)
     mirror.run()
     mirror.expect_equal("orders", "payments")
+    busy = source.produce_fields("orders", dict.fromkeys(range(partition_count), records.build(["busy"])))
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         refusal = pool.submit(mirror.refusal, "*", "--wait", "3s")
-        while not concurrent.futures.wait([refusal], 0.01).done:
-            source.write("orders", "busy")
+        deadline = time.monotonic() + WITHIN_S
+        while not refusal.done():
+            assert time.monotonic() < deadline, "the promotion never catches up"
+            source.must(source.any_node, "Produce", 11, **busy)
 
     assert "orders is still getting records" in refusal.result()
 
