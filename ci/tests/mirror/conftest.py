@@ -5,6 +5,13 @@ import functools
 import pytest
 
 from harness.mirror_sides import Mirror, start_side
+from harness.security.deployment import Deployment
+
+
+@pytest.fixture
+def deployment(testbed):
+    """The token, the CA and the profiles of secured clusters."""
+    return testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
 
 
 @pytest.fixture

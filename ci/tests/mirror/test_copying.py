@@ -139,6 +139,22 @@ def test_records_that_the_source_deleted_before_the_copy_are_reported_as_lost(mi
     assert mirror.problems("trimmed") == set(), "a first copy starts wherever the source does"
 
 
+@pytest.mark.slow
+def test_a_loss_is_also_reported_if_the_mirror_was_in_sync_while_it_was_empty(mirror, source, target):
+    source.create(name="orders")
+    copier = mirror.run()
+    assert eventually(True, lambda: mirror.status().get("orders", {}).get("synced_ms", 0) > 0)
+    copier.kill()
+    source.write("orders", "lost", "lost", "c")
+    source.delete_records("orders", 2)
+
+    copier.start()
+
+    assert eventually({0: 2}, lambda: target.starts("orders")) == {0: 2}
+    assert "deleted offsets 0 to 1" in mirror.problem_text("orders", "lost")
+    mirror.expect_equal("orders")
+
+
 def test_two_copiers_that_are_killed_in_turn_copy_each_record_once(mirror, source, target):
     source.create(4, name="orders")
     copiers = [mirror.run(), mirror.run()]

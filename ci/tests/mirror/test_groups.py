@@ -33,6 +33,24 @@ def test_groups_follow_forwards_and_backwards_until_they_are_used_here(mirror, s
     assert [target.position(group, "orders") for group in ("committed-here", "joined-here", "skipped")] == [6, 5, -1]
 
 
+@pytest.mark.slow
+def test_a_group_that_has_moved_for_one_topic_still_follows_in_the_others(mirror, source, target):
+    source.create(name="payments")
+    source.append("payments", *"abcdefghij")
+    for topic in ("orders", "payments"):
+        source.commit("billing", topic, 5)
+    mirror.run()
+    for topic in ("orders", "payments"):
+        mirror.expect_position("billing", topic, 5)
+
+    target.commit("billing", "orders", 6)
+    for topic in ("orders", "payments"):
+        source.commit("billing", topic, 9)
+
+    mirror.expect_position("billing", "payments", 9)
+    assert target.position("billing", "orders") == 6
+
+
 def test_a_copier_that_ignores_rewinds_is_noticed(mirror, source, target):
     for group in ("rewound", "working"):
         source.commit(group, "orders", 5)

@@ -11,12 +11,13 @@ import threading
 import confluent_kafka
 import pytest
 
-from harness import kafka, logins
+from harness import brokers, kafka, logins
 from harness.migration_clusters import MIRROR, Migration, add_acl
 from harness.mirror_sides import SETTINGS, Mirror, Side, eventually
 from harness.program import execute
 from harness.results import WITHIN_S, until
-from harness.security.deployment import ADMIN, Deployment
+from harness.security.ca import CA
+from harness.security.deployment import ADMIN, output_of
 
 pytestmark = pytest.mark.full
 
@@ -35,8 +36,7 @@ Line = collections.namedtuple("Line", "topic partition offset timestamp key valu
 
 
 @pytest.fixture
-def move(testbed):
-    deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
+def move(deployment):
     return Migration(deployment, [{"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}, SETTINGS])
 
 
@@ -115,9 +115,7 @@ def test_access_copies_acls_and_quotas_and_lists_the_missing_users(testbed, move
     add_acl(move.source, "alice", "ALTER", "BROKER", "kafka-cluster")
     mirror = mirror_of(testbed, move, "reader")
     source, target = mirror.source, mirror.target
-    quota = {"Key": "producer_byte_rate", "Value": 1048576.0}
-    entry = {"Entity": [{"EntityType": "user", "EntityName": "alice"}], "Ops": [quota]}
-    source.must(source.any_node, "AlterClientQuotas", 1, Entries=[entry])
+    source.set_quota("user", "alice", "producer_byte_rate", 1 << 20)
     source.create(name="orders")
     source.write("orders", "a", "b")
     source.commit("billing", "orders", 1)
@@ -126,31 +124,50 @@ def test_access_copies_acls_and_quotas_and_lists_the_missing_users(testbed, move
 
     mirror.expect_equal("orders")
     mirror.expect_position("billing", "orders", 1)
-    expected = {acl for acl in acls(source) if acl[0] != "kafka-cluster"}
+    expected = sorted((acl for acl in source.acls() if acl["ResourceName"] != "kafka-cluster"), key=str)
     assert len(expected) == 5
-    assert eventually(expected, lambda: acls(target)) == expected, "ACLs on the cluster itself are left out"
-    assert eventually([[quota]], lambda: quotas(target)) == [[quota]]
-
-    def misses_alice():
-        problems = mirror.status()["orders"]["problems"]
-        return any(problem["kind"] == "access" and "alice" in problem["text"] for problem in problems)
-
-    assert eventually(True, misses_alice), mirror.status()
+    copied = eventually(expected, lambda: sorted(target.acls(), key=str))
+    assert copied == expected, "ACLs on the cluster itself are left out"
+    assert eventually(source.quotas(), target.quotas) == {("user", "alice"): {"producer_byte_rate": 1 << 20}}
+    assert eventually(True, lambda: "alice" in mirror.problem_text("orders", "access")), mirror.status()
     mirror.promote("orders")
 
 
-def acls(side):
-    any_acl = dict.fromkeys(["ResourceTypeFilter", "PatternTypeFilter", "Operation", "PermissionType"], 1)
-    any_name = dict.fromkeys(["ResourceNameFilter", "PrincipalFilter", "HostFilter"])
-    return {
-        (resource["ResourceName"], resource["ResourceType"], resource["PatternType"], *acl.values())
-        for resource in side.must(side.any_node, "DescribeAcls", 3, **any_acl, **any_name)["Resources"]
-        for acl in resource["Acls"]
+def test_a_source_that_requires_a_client_certificate_is_copied_and_promoted(testbed, deployment, target):
+    ca, secure_port = CA(deployment, "kafka-ca"), f"127.0.0.1:{brokers.free_ports()}"
+    apache = brokers.Kafka(testbed.installed.jars(), testbed.mkdir("kafka"), heap="512M")
+    ports = f"PLAINTEXT://{apache.bootstrap},SSL://{secure_port}"
+    secured = {
+        "listeners": f"{ports},CONTROLLER://127.0.0.1:{apache.controller}",
+        "advertised.listeners": ports,
+        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": ca.issue("kafka"),
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": ca.file,
+        "ssl.client.auth": "required",
+        "offsets.topic.num.partitions": 1,
     }
+    with open(apache.config, "a") as config:
+        config.writelines(f"{name}={value}\n" for name, value in secured.items())
+    source = Side(testbed.start(apache))
+    source.create(name="orders")
+    source.write("orders", "a", "b")
+    source.commit("billing", "orders", 1)
 
+    def mirror_with(profile, *flags):
+        output_of(deployment.ouzel("profile", "set", profile, "-b", secure_port, "--ca-file", ca.file, *flags))
+        return Mirror(testbed, source, target, ["--source-profile", profile])
 
-def quotas(side):
-    return [entry["Values"] for entry in side.must(side.any_node, "DescribeClientQuotas", 1)["Entries"]]
+    identity = ca.issue(MIRROR)
+    mirror = mirror_with("certified", "--cert-file", identity, "--key-file", identity)
+
+    mirror.run()
+
+    mirror.expect_equal("orders")
+    mirror.expect_position("billing", "orders", 1)
+    assert "certificate" in mirror_with("anonymous").refusal("orders")
+    mirror.promote("orders")
 
 
 def raise_log_start(side, topic, offset):

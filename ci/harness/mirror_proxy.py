@@ -1,0 +1,79 @@
+"""A proxy in front of a mirror's source, which edits responses to show the copier what no real cluster would."""
+
+import contextlib
+import socket
+import socketserver
+import struct
+import threading
+
+from harness import schemas
+
+# The lists in which a response names the addresses of nodes.
+NODE_LISTS = {"Metadata": "Brokers", "DescribeCluster": "Brokers", "FindCoordinator": "Coordinators"}
+
+
+class SourceProxy(socketserver.ThreadingTCPServer):
+    """Forwards Kafka's protocol to a single node. `edits` is API -> a function that changes each partition of a
+    response in place, and can be changed at any time.
+    """
+
+    daemon_threads = True
+
+    def __init__(self, broker, **edits):
+        super().__init__(("127.0.0.1", 0), Forwarder)
+        self.broker, self.edits, self.api_names = broker, edits, schemas.api_names()
+        self.port = self.server_address[1]
+        self.bootstrap = f"127.0.0.1:{self.port}"
+
+    def start(self):
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def kill(self):
+        self.shutdown()
+        self.server_close()
+
+    def edited(self, request, response):
+        key, version = struct.unpack_from(">hh", request)
+        api = self.api_names[key]
+        edit = self.edits.get(api)
+        if not edit and api not in NODE_LISTS:
+            return response
+
+        message = schemas.response(api, version, response)
+        if edit:
+            for partitions in schemas.values(message, "Partitions"):
+                for partition in partitions:
+                    edit(partition)
+        else:
+            # Otherwise the client would bypass the proxy. An old FindCoordinator has its only node at the top level.
+            for node in message.get(NODE_LISTS[api], [message]):
+                node["Port"] = self.port
+
+        layout = schemas.Layout(f"{api}Response", version)
+        return response[: 4 + layout.is_flexible] + layout.structure(layout.schema["fields"], message)
+
+
+class Forwarder(socketserver.StreamRequestHandler):
+    def handle(self):
+        host, _, port = self.server.broker.bootstrap.rpartition(":")
+        with (
+            contextlib.suppress(ConnectionError),
+            socket.create_connection((host, int(port))) as node,
+            node.makefile("rb") as responses,
+        ):
+            while True:
+                request = read_message(self.rfile)
+                node.sendall(framed(request))
+                self.wfile.write(framed(self.server.edited(request, read_message(responses))))
+
+
+def read_message(stream):
+    length = int.from_bytes(stream.read(4))
+    message = stream.read(length)
+    if not message or len(message) < length:
+        raise ConnectionError("the connection has ended")
+    return message
+
+
+def framed(message):
+    return struct.pack(">i", len(message)) + message

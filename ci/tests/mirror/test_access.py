@@ -1,0 +1,105 @@
+"""What `--access` withholds from a secured target, and which problems its users may read."""
+
+import json
+
+import pytest
+
+from harness import logins
+from harness.connections import DENY, PREFIXED, acl, log_in
+from harness.mirror_sides import SETTINGS, Mirror, Side
+from harness.security.deployment import ADMIN, basic, output_of, password_of
+
+pytestmark = pytest.mark.slow
+
+RATE = "producer_byte_rate"
+
+
+@pytest.fixture
+def mirror(testbed, deployment):
+    """The commands between two secured nodes, of which the source has the topic `orders`."""
+    login = logins.Login(deployment.ca_file, ADMIN, deployment.admin_password)
+    source, target = (Side(deployment.node(name, settings=SETTINGS), login) for name in ("source", "target"))
+    testbed.callback(source.close)
+    testbed.callback(target.close)
+    source.create(name="orders")
+    source.write("orders", "a", "b")
+
+    token = ["--token-file", deployment.token_file]
+    output_of(deployment.ouzel("profile", "set", "source", "-b", source.broker.bootstrap, *token))
+    return Mirror(testbed, source, target, ["--source-profile", "source"], token)
+
+
+def grant(side, *acls):
+    side.must(side.any_node, "CreateAcls", 3, Creations=list(acls))
+
+
+def test_the_source_can_neither_open_our_own_topics_nor_throttle_our_own_clients(mirror):
+    source, target = mirror.source, mirror.target
+    target.create(name="payroll")
+    ours = acl("clerk", "Read", "Topic", "payroll")
+    grant(target, ours)
+    copied = [
+        acl("alice", "Read", "Topic", "ord", PREFIXED),
+        acl("alice", "Read", "Group", "*"),
+        acl("alice", "Write", "Topic", "payroll", permission=DENY),
+    ]
+    withheld = [
+        acl("alice", "Read", "Topic", "payroll"),
+        acl("alice", "Read", "Topic", "pay", PREFIXED),
+        acl("alice", "Read", "Topic", "*"),
+    ]
+    grant(source, *copied, *withheld, acl("alice", "Alter", "Cluster"))
+
+    target.set_quota("user", "bob", RATE, 5_000_000)
+    # `None` is the default for all users or clients.
+    for kind, name in (("user", "alice"), ("user", "bob"), ("user", ADMIN), ("user", None), ("client-id", "batch")):
+        source.set_quota(kind, name, RATE, 1_000_000)
+
+    mirror.run("--access")
+
+    # The problems are only reported after the whole copy.
+    mirror.expect_problem("orders", "access")
+    expected = [ours, *copied]
+    assert sorted(target.acls(), key=str) == sorted(expected, key=str)
+    assert target.quotas() == {("user", "alice"): {RATE: 1_000_000}, ("user", "bob"): {RATE: 5_000_000}}
+    text = mirror.problem_text("orders", "access")
+    assert "3 ACLs would open a topic that is not a mirror" in text
+    assert "1 ACL that the source does not have" in text
+    assert "3 quotas could not be copied" in text
+
+
+def test_problems_that_name_groups_or_users_need_the_right_to_describe_the_cluster(mirror, deployment):
+    source, target = mirror.source, mirror.target
+    source.create(name="private")
+    mirror.copy("orders", "private")
+    source.write("orders", "lost", "c")
+    source.delete_records("orders", 3)
+    for side in (source, target):
+        side.commit("secret-group", "orders", 1)
+    with log_in(source.broker) as admin:
+        admin.add_users("secret-user")
+    with log_in(target.broker) as admin:
+        admin.add_users("viewer")
+    grant(target, acl("viewer", "Describe", "Topic", "orders"))
+    mirror.run("--access")
+    for kind in ("lost", "group", "access"):
+        mirror.expect_problem("orders", kind)
+
+    def views():
+        """Returns the mirrors as the viewer gets them from the command line and over HTTP."""
+        node = target.broker
+        login = deployment.login("viewer") | {"OUZEL_BOOTSTRAP": node.bootstrap}
+        done = node.command_line("mirror", "status", "--json", login=login)
+        assert done.stdout, done.stderr
+        return done.stdout, node.http("GET", "/api/v1/mirrors", basic("viewer", password_of("viewer")))[1]
+
+    for view in views():
+        [row] = json.loads(view)["mirrors"]
+        assert (row["topic"], {problem["kind"] for problem in row["problems"]}) == ("orders", mirror.problems("orders"))
+        assert "deleted offsets 2 to 2" in view, "a loss only concerns the topic"
+        assert "secret" not in view
+
+    grant(target, acl("viewer", "Describe", "Cluster"))
+    for view in views():
+        assert "secret-group" in view
+        assert "secret-user" in view

@@ -1,0 +1,51 @@
+"""What the copier does if the source's responses are wrong, or only some of its requests succeed."""
+
+import pytest
+
+from harness.mirror_proxy import SourceProxy
+from harness.mirror_sides import Mirror, eventually
+from harness.transactions import errors
+
+
+@pytest.fixture
+def proxy(testbed, source):
+    return testbed.start(SourceProxy(source.broker))
+
+
+@pytest.fixture
+def mirror(testbed, source, target, proxy):
+    """The commands that read the source through the proxy. Its topic `orders` has two records."""
+    source.create(name="orders")
+    source.write("orders", "a", "b")
+    return Mirror(testbed, source, target, ["--source", proxy.bootstrap])
+
+
+@pytest.mark.slow
+def test_records_beyond_the_high_watermark_are_not_copied_until_it_has_passed_them(mirror, source, target, proxy):
+    proxy.edits["Fetch"] = lambda partition: partition.update(HighWatermark=2, LastStableOffset=2)
+    mirror.run()
+    mirror.expect_equal("orders")
+
+    source.write("orders", "not replicated yet")
+
+    # A partition is only reported after it has been failing for 30 s.
+    mirror.expect_problem("orders", "stalled")
+    assert "beyond its high watermark, which is 2" in mirror.problem_text("orders", "stalled")
+    assert target.ends("orders") == {0: 2}
+    proxy.edits.clear()
+    mirror.expect_equal("orders")
+
+
+def test_a_mirror_that_has_never_been_proved_lags_by_all_records(mirror, target, proxy):
+    def hide_log_start(partition):
+        if partition["Offset"] == 0:
+            partition["ErrorCode"] = errors.NOT_LEADER_OR_FOLLOWER
+
+    # A proof needs the log start, while a report only needs the high watermark.
+    proxy.edits["ListOffsets"] = hide_log_start
+
+    mirror.run()
+
+    assert eventually(True, lambda: mirror.status().get("orders", {}).get("reported_ms", 0) > 0)
+    report = mirror.status()["orders"]
+    assert (report["lag"], report["synced_ms"], target.ends("orders")) == (2, 0, {0: 0})
