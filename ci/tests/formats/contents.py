@@ -11,6 +11,7 @@ from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 
 from harness import kafka, schemas
 from harness.queues import GROUP_RESOURCE
+from harness.registry import Registry
 from harness.transactions.client import EARLIEST, OF_GROUP, only
 
 from .installation import SETTINGS
@@ -51,6 +52,8 @@ def read(installation, client, sections=None):
         "users": lambda: users(admin),
         "acls": lambda: acls(admin),
         "quotas": lambda: quotas(admin),
+        "mirrors": lambda: mirrors(installation),
+        "schemas": lambda: registered_schemas(installation),
     }
     return {section: readers[section]() for section in sections or readers}
 
@@ -265,6 +268,36 @@ def quotas(admin):
             value["Key"]: value["Value"] for value in row["Values"]
         }
         for row in rows
+    }
+
+
+def mirrors(installation):
+    """Returns the state and the last report of each mirror and each promoted topic."""
+    return {
+        row["topic"]: [
+            *columns(row, "state", "source_cluster", "lag", "reported_ms", "synced_ms"),
+            [columns(problem, "kind", "partition", "text") for problem in row["problems"]],
+        ]
+        for row in json.loads(installation.nodes[0].get("/api/v1/mirrors")[1])["mirrors"]
+    }
+
+
+def registered_schemas(installation):
+    """Returns every version of a schema, and the versions that are not soft-deleted and the settings of each subject."""
+    registry = Registry.of_admin_port(installation.nodes[0])
+    return {
+        "versions": sorted(
+            [*columns(row, "subject", "version", "id", "schema"), row.get("schemaType"), row.get("references", [])]
+            for row in registry.versions()
+        ),
+        "subjects": {
+            subject: [
+                registry.get(f"/subjects/{subject}/versions"),
+                registry.get(f"/config/{subject}?defaultToGlobal=true")["compatibilityLevel"],
+                registry.get(f"/mode/{subject}?defaultToGlobal=true")["mode"],
+            ]
+            for subject in registry.get("/subjects")
+        },
     }
 
 

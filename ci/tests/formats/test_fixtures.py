@@ -1,12 +1,14 @@
 """Starts the binary under test on the files of each release, and writes the files of the next one."""
 
 import lzma
+import struct
 from pathlib import Path
 
 import pytest
 
-from harness import brokers, queues
+from harness import brokers, connections, queues
 from harness.program import execute
+from harness.registry import Registry, labelled
 from harness.transactions import errors, records
 from harness.transactions.client import OF_GROUP, eventually
 from harness.transactions.producer import Producer
@@ -19,6 +21,7 @@ NOT_IN_A_BACKUP = {"cluster_id", "node_settings", "ranges", "producers", "transa
 ARCHIVE_BYTES_MAX = 200_000
 # The real time is in the nodes' future, so they would reject it.
 TIMESTAMP = 1
+MIRROR_GROUP_API, COPIED = 30, b"\0"
 
 each_fixture = pytest.mark.parametrize("fixture", Fixture.all(), ids=lambda fixture: fixture.name)
 
@@ -143,8 +146,35 @@ def finish_jobs(client, expected):
     queue.close()
 
 
+def copy_group_and_promote(installation, client, old):
+    """Checks that the mirror still rejects producers and lets a copier move its group, and then promotes it."""
+    assert client.produce("mirror", records.build(["new"], timestamp=TIMESTAMP))[0] == errors.POLICY_VIOLATION
+
+    # The coordinator only accepts this if it still knows that the group's offset is a copy.
+    topic_id = connections.native_id(bytes.fromhex(old["topics"]["mirror"]["id"]))
+    offsets = struct.pack("<IIQ", 1, 0, 4) + connections.native_text("")
+    request = connections.native_text("copied") + struct.pack("<??I16sI", False, False, 1, topic_id, 0) + offsets
+    with connections.Native(installation.nodes[0].native) as connection:
+        assert not connection.hello()
+        assert eventually((0, COPIED), lambda: connection.native(MIRROR_GROUP_API, request)) == (0, COPIED)
+    assert client.committed("copied", "mirror") == (errors.NONE, 4)
+
+    installation.run("mirror", "promote", "--topic", "mirror", "--accept-loss", "--yes")
+
+
+def register_again(installation, versions):
+    """Checks that an old schema is recognized, and that a new one gets an unused id."""
+    registry, ids = Registry.of_admin_port(installation.nodes[0]), {tuple(row[:2]): row[2] for row in versions}
+    assert registry.register("new", labelled("first kept")) == ids["first-avro", 2]
+    assert registry.register("new", labelled("new")) > max(ids.values())
+
+
 def write_on(installation, client, old):
     """Appends to each topic, and checks that old and new data make an intact backup and survive a kill together."""
+    # Release 0.1.0 had neither mirrors nor schemas.
+    if "mirrors" in old:
+        copy_group_and_promote(installation, client, old)
+        register_again(installation, old["schemas"]["versions"])
     for topic in old["topics"]:
         client.append(topic, ("new", "new"), timestamp=TIMESTAMP)
     client.commit("new", "kafka", 1)

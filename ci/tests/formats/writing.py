@@ -8,8 +8,9 @@ import json
 import struct
 from pathlib import Path
 
-from harness import connections, kafka, queues, schemas, wire
+from harness import connections, kafka, queues, registry, schemas, wire
 from harness.connections import acl
+from harness.mirror_sides import Mirror, Side, start_side
 from harness.results import until
 from harness.tiered_topic import EARLIEST_LOCAL
 from harness.transactions import records
@@ -51,6 +52,7 @@ def write(installation):
     client = installation.client()
     write_metadata(installation, client)
     restore_topic(installation, client)
+    mirror_topics(installation)
     write_round(installation, client, "first")
     compact(installation, client)
     outgrow_journal(client)
@@ -129,6 +131,57 @@ def restore_topic(installation, client):
     client.append(topic, "after the restore")
 
 
+def mirror_topics(installation):
+    """Copies two topics and a group from another cluster, and promotes one of the topics."""
+    testbed = installation.testbed
+    source, target = start_side(testbed), Side(installation.broker)
+    testbed.callback(target.close)
+    for topic in ("mirror", "promoted"):
+        source.create(name=topic)
+        # The aborted transactions leave a gap in the middle of the mirror, and a filler at its end.
+        producer = Producer(source, 2).init()
+        for value in ("before the log start", "copied"):
+            source.append(topic, value, value)
+            producer.send(topic, "aborted")
+            producer.end(False)
+            source.settle(topic)
+        source.delete_records(topic, 1)
+        source.commit("copied", topic, 2)
+
+    mirror = Mirror(testbed, source, target, target_flags=["--token-file", installation.token])
+    copier = mirror.run()
+    for topic in ("mirror", "promoted"):
+        # An import raises the log start only after its records have become visible.
+        assert eventually({0: 1}, lambda: target.starts(topic)) == {0: 1}
+        mirror.expect_equal(topic)
+    mirror.expect_position("copied", "mirror", 2)
+    mirror.promote("promoted")
+    target.append("promoted", "after the promotion")
+    # This gives the report a problem.
+    source.delete("mirror")
+    mirror.expect_problem("mirror", "deleted")
+    copier.kill()
+    source.broker.kill()
+
+
+def register_schemas(installation, label):
+    """Registers schemas of all three types and one with a reference, deletes some, and changes a subject's settings."""
+    client = registry.Registry.of_admin_port(installation.nodes[0])
+    for version in ("soft-deleted", "kept"):
+        client.register(f"{label}-avro", registry.labelled(f"{label} {version}"))
+    client.ok("DELETE", f"/subjects/{label}-avro/versions/1")
+    client.register(f"{label}-purged", registry.labelled(f"{label} purged"))
+    client.purge(f"/subjects/{label}-purged")
+
+    referring = registry.record({"name": "order", "type": "Order"}, name="Invoice")
+    references = [registry.reference("Order", f"{label}-avro", 2)]
+    client.register(f"{label}-referring", registry.avro(referring, references=references))
+    client.register(f"{label}-json", registry.json_schema({"type": "object", "title": label}))
+    client.register(f"{label}-protobuf", registry.protobuf(f'syntax = "proto3"; message M {{ string {label} = 1; }}'))
+    client.ok("PUT", f"/config/{label}-json", {"compatibility": "NONE"})
+    client.ok("PUT", f"/mode/{label}-protobuf", {"mode": "READONLY"})
+
+
 def write_round(installation, client, label):
     producer = kafka.Client(installation.broker.bootstrap)
     for number, codec in enumerate(CODECS):
@@ -170,6 +223,7 @@ def write_round(installation, client, label):
         (f"deleted {label}", None),
     )
     client.commit(f"without-members-{label}", "kafka", 2)
+    register_schemas(installation, label)
 
     for protocol in (1, 2):
         transactional = Producer(client, protocol, f"{label}-{protocol}").init()
