@@ -61,6 +61,7 @@ SIMULATOR_MODES = {
     "queues-moves": SimulatorMode("--transactions --queues --moves", 10, 30),
     "queues-tiers": SimulatorMode("--transactions --queues --tiers", 10, 30, first=21),
     "direct-writes": SimulatorMode("--direct-writes", 10, 20),
+    "mirrors": SimulatorMode("--mirrors", 20, 30),
 }
 
 

@@ -279,6 +279,8 @@ pub enum Mutation {
     MirrorTopicIdIgnored,
     /// The copier never moves a group's offsets backwards.
     MirrorRewindIgnored,
+    /// An import continues wherever the log ends, and skips the batches below that offset (rule C2).
+    LenientImport,
 }
 
 thread_local! {

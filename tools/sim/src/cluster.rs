@@ -18,6 +18,7 @@ mod files;
 #[cfg(test)]
 mod health_scenarios;
 mod ledger;
+mod mirrors;
 mod mistakes;
 mod move_scenarios;
 mod mover;
@@ -96,6 +97,11 @@ pub(crate) struct Options {
     /// --mutations --only, look for that fault in such seeds.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "mistakes", "direct_writes"])]
     tiers: bool,
+    /// Let two copiers import into a mirror, and promote it partway.
+    #[arg(long, conflicts_with_all = [
+        "catch_up", "deadlines", "busy", "moves", "transactions", "mistakes", "direct_writes", "tiers",
+    ])]
+    mirrors: bool,
     /// Break each rule in turn; passes only if every fault is caught.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy", "moves"])]
     mutations: bool,
@@ -122,8 +128,8 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
     let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, tiers, .. } = *options;
-    let is_random =
-        !(catch_up || deadlines || moves || transactions || mistakes || direct_writes || tiers || busy.is_some());
+    let is_scenario = catch_up || deadlines || direct_writes || busy.is_some();
+    let is_random = !(is_scenario || moves || transactions || mistakes || tiers || options.mirrors);
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
@@ -172,7 +178,8 @@ fn is_caught(fault: Mutation, options: &Options) -> bool {
     // Random seeds have too little load for a throttle.
     let needs_load = matches!(fault, Mutation::CatchUpWithoutBrake | Mutation::BrakeWithoutLimit);
     let transactions = options.transactions && !options.only.is_empty();
-    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), transactions, ..options.clone() };
+    let mirrors = fault == Mutation::LenientImport;
+    let options = &Options { busy: needs_load.then_some(BUSY_PARTITIONS), transactions, mirrors, ..options.clone() };
     let seed = (options.first..options.first + MUTATION_SEEDS).find(|seed| play(*seed, Some(fault), options).is_none());
     let is_caught = seed.is_some_and(|seed| play(seed, None, options).is_some());
     match seed.filter(|_| is_caught) {
@@ -195,11 +202,13 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
     let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, tiers, queues, .. } =
         *options;
+    let mirrors = options.mirrors;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
         None if direct_writes => direct_writes::play(seed),
+        None if mirrors => mirrors::play(seed),
         None if transactions => transactions::play(seed, moves, tiers, queues),
         None if moves => moves::play(seed, tiers),
         None => round::play(seed, mistakes, tiers),

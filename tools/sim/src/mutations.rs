@@ -150,6 +150,7 @@ impl Simulator {
             | Mutation::ProducerIdsRepeat
             | Mutation::SingleNodeRestoreIgnored
             | Mutation::OldGossipCounts
+            | Mutation::LenientImport
             | Mutation::StableFromStagedEnd => Self::Cluster,
             Mutation::StrangerOnFastPath
             | Mutation::MarkerIgnoresNumber

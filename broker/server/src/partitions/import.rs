@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::batch::parse_header;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{ImportRequest, ImportResponse, check_imported};
 use ouzel_protocol::peer::Caller;
 use ouzel_protocol::records::RecordRules;
@@ -113,12 +114,18 @@ struct Import<'a> {
 impl Import<'_> {
     /// Appends the batches and the gaps before them. Returns false as soon as the log ends at an unexpected offset.
     async fn append_all(&mut self, mut batches: Bytes) -> CallResult<bool> {
+        if Mutation::LenientImport.is_active() {
+            self.end = self.leader()?.next_offset(self.state);
+        }
         if self.leader()?.next_offset(self.state) != self.end {
             return Ok(false);
         }
 
         while let Some(batch) = split_batch(&mut batches)? {
             let header = parse_header(&batch).map_err(invalid)?;
+            if Mutation::LenientImport.is_active() && header.base_offset < self.end {
+                continue;
+            }
             while self.end < header.base_offset {
                 let gap = BatchHeader::placeholder(self.end, header.base_offset, LeaderEpoch(0));
                 if !self.append(&AppendRequest::internal(self.at, gap, gap.to_bytes().to_vec())).await? {

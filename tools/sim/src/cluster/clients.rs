@@ -298,7 +298,7 @@ async fn deliver(
     }
 }
 
-fn check_refusal(error: ErrorCode) {
+pub(super) fn check_refusal(error: ErrorCode) {
     let is_passing = error.is_retriable() || error == ErrorCode::UnknownTopicId;
     let is_final = matches!(error, ErrorCode::OutOfOrderSequence | ErrorCode::CorruptMessage);
     assert!(is_passing && !is_final, "a client was refused with {error:?}");

@@ -9,6 +9,7 @@ use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, P
 use ouzel_runtime::sim::World;
 
 use super::files::BatchMark;
+use super::mirrors::Source;
 
 /// A record replaces the one of its producer that is this much older, in a compacted topic.
 const KEY_COUNT: u32 = 4;
@@ -29,6 +30,8 @@ pub(super) enum Kind {
     Single,
     /// It is deleted and created again, with one replica or more.
     Recreated,
+    /// It gets its records from imports until it is promoted.
+    Mirror,
     /// The check of progress creates it before a fault.
     Older,
     /// The check of progress creates it during a fault.
@@ -76,6 +79,8 @@ pub(super) struct Ledger {
     pub(super) leaders: BTreeMap<u32, usize>,
     /// The mark of each batch, by its last record.
     pub(super) marks: BTreeMap<RecordId, BatchMark>,
+    /// The log that a mirror follows. It is empty for the other kinds.
+    pub(super) source: Source,
     /// The next sequence of each producer.
     sent: BTreeMap<u32, u32>,
     records: BTreeMap<u64, RecordId>,
@@ -106,6 +111,7 @@ impl Ledger {
             is_void,
             leaders,
             marks: BTreeMap::new(),
+            source: Source::default(),
             sent,
             records,
             offsets,
@@ -144,6 +150,9 @@ impl Ledger {
     /// Notes that a record is committed at an offset.
     pub(super) fn note(&mut self, offset: u64, id: RecordId) {
         let kind = self.kind;
+        if kind == Kind::Mirror {
+            self.source.note(offset, id);
+        }
         assert_eq!(
             *self.records.entry(offset).or_insert(id),
             id,
@@ -203,9 +212,12 @@ impl Ledger {
         next
     }
 
-    /// Checks that compaction explains offsets without records.
+    /// Checks that compaction or a mirror's source explains offsets without records.
     fn check_gap(&self, from: u64, end: u64) {
         let kind = self.kind;
+        if kind == Kind::Mirror {
+            return self.source.check_gap(from, end);
+        }
         assert!(
             from == end || (from < end && kind == Kind::Compacted),
             "{kind:?}: offset {end} comes instead of {from}"
@@ -241,7 +253,8 @@ impl Ledger {
     /// Checks that every record has taken one offset. Call it when all producers have their responses.
     pub(super) fn check_total(&self) {
         let sent = u64::from(self.sent.values().sum::<u32>());
-        assert_eq!(self.floor.end, sent, "{:?}: the end offset is not the number of records", self.kind);
+        let imported = if self.kind == Kind::Mirror { self.source.imported_end() } else { 0 };
+        assert_eq!(self.floor.end - imported, sent, "{:?}: the end offset is not the number of records", self.kind);
     }
 }
 
