@@ -36,14 +36,17 @@ def grant(side, *acls):
 def test_the_source_can_neither_open_our_own_topics_nor_throttle_our_own_clients(mirror):
     source, target = mirror.source, mirror.target
     target.create(name="payroll")
+    target.commit("salaries", "payroll", 0)
     ours = acl("clerk", "Read", "Topic", "payroll")
     grant(target, ours)
     copied = [
         acl("alice", "Read", "Topic", "ord", PREFIXED),
-        acl("alice", "Read", "Group", "*"),
-        acl("alice", "Write", "Topic", "payroll", permission=DENY),
+        acl("alice", "Read", "Group", "billing"),
+        acl("alice", "Write", "Topic", "orders", permission=DENY),
     ]
     withheld = [
+        acl("clerk", "Read", "Topic", "payroll", permission=DENY),
+        acl("alice", "Delete", "Group", "*"),
         acl("alice", "Read", "Topic", "payroll"),
         acl("alice", "Read", "Topic", "pay", PREFIXED),
         acl("alice", "Read", "Topic", "*"),
@@ -63,9 +66,24 @@ def test_the_source_can_neither_open_our_own_topics_nor_throttle_our_own_clients
     assert sorted(target.acls(), key=str) == sorted(expected, key=str)
     assert target.quotas() == {("user", "alice"): {RATE: 1_000_000}, ("user", "bob"): {RATE: 5_000_000}}
     text = mirror.problem_text("orders", "access")
-    assert "3 ACLs would open a topic that is not a mirror" in text
+    assert "5 ACLs would apply to this cluster's own topics or groups" in text
     assert "1 ACL that the source does not have" in text
     assert "3 quotas could not be copied" in text
+
+
+def test_a_promoted_topic_gets_no_more_acls_and_a_withheld_denial_withholds_every_allow(mirror):
+    source, target = mirror.source, mirror.target
+    source.create(name="payments")
+    mirror.copy("orders", "payments")
+    mirror.promote("payments")
+    denial = acl("alice", "Read", "Topic", "*", permission=DENY)
+    grant(source, denial, acl("alice", "Read", "Topic", "payments"), acl("alice", "Read", "Topic", "orders"))
+
+    mirror.run("--access")
+
+    mirror.expect_problem("orders", "access")
+    assert "2 ACLs would apply" in mirror.problem_text("orders", "access")
+    assert target.acls() == []
 
 
 def test_problems_that_name_groups_or_users_need_the_right_to_describe_the_cluster(mirror, deployment):

@@ -49,3 +49,41 @@ def test_a_mirror_that_has_never_been_proved_lags_by_all_records(mirror, target,
     assert eventually(True, lambda: mirror.status().get("orders", {}).get("reported_ms", 0) > 0)
     report = mirror.status()["orders"]
     assert (report["lag"], report["synced_ms"], target.ends("orders")) == (2, 0, {0: 0})
+
+
+@pytest.mark.slow
+def test_a_log_start_that_goes_back_blocks_the_promotion(mirror, target, proxy):
+    proxy.edits["Fetch"] = lambda partition: partition.update(LogStartOffset=1 << 60)
+    mirror.run()
+    assert eventually({0: 2}, lambda: target.starts("orders")) == {0: 2}
+
+    proxy.edits.clear()
+
+    mirror.expect_problem("orders", "deleted")
+    assert "still has offsets 0 to 1" in mirror.refusal("orders", "--tail-only")
+
+
+@pytest.mark.slow
+def test_a_source_that_withholds_its_records_stalls_the_partition_and_its_groups(mirror, source, proxy):
+    source.commit("billing", "orders", 1)
+    proxy.edits["Fetch"] = lambda partition: partition.update(Records=b"")
+
+    mirror.run()
+
+    mirror.expect_problem("orders", "group")
+    mirror.expect_problem("orders", "stalled")
+
+
+@pytest.mark.slow
+def test_groups_are_copied_again_after_a_watermark_that_the_source_never_reaches(mirror, source, proxy):
+    def raise_end(partition):
+        partition["Offset"] += partition["Offset"] == 2
+
+    source.commit("billing", "orders", 1)
+    proxy.edits["ListOffsets"] = raise_end
+    mirror.run()
+    mirror.expect_problem("orders", "group")
+
+    proxy.edits.clear()
+
+    mirror.expect_position("billing", "orders", 1)

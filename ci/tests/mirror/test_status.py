@@ -39,7 +39,8 @@ def test_a_mistyped_topic_or_a_dead_source_gets_advice(mirror, source):
     copier = mirror.run("--topic", "orders", "--topic", "paymnets")
 
     assert "--topic orders" not in expect_in_log(copier, "--topic paymnets matches no topic")
-    assert mirror.execute("status", "--topic", "paymnets").returncode == 1
+    assert mirror.execute("status", "--topic", "orders", "--topic", "paymnets").returncode == 1
+    assert "paymnets" in mirror.refusal("orders", "--topic", "paymnets")
 
     source.broker.kill()
     assert "--accept-loss" in mirror.refusal("orders")
@@ -101,7 +102,7 @@ def test_the_status_says_which_transaction_holds_up_the_groups(mirror, source):
     mirror.run()
 
     mirror.expect_problem("orders", "group")
-    assert "open transaction in partition 0" in mirror.execute("status").stdout
+    assert "partition 0 ends its open transaction" in mirror.execute("status").stdout
     producer.commit()
     assert eventually(set(), lambda: mirror.problems("orders")) == set()
 
@@ -137,3 +138,67 @@ def test_a_topic_that_appears_during_a_promotion_blocks_it(mirror, source):
 
     expect_in_log(promotion, "topic late is new on the source")
     assert mirror.states() == {"orders": "following"}
+
+
+@pytest.mark.slow
+def test_an_adopted_topic_that_has_deleted_what_its_source_still_has_is_not_promoted(mirror, source, target):
+    mirror.copy("orders")
+    mirror.promote("orders")
+    source.delete_records("orders", 2)
+    back = mirror.reversed()
+
+    back.run("--adopt")
+
+    back.expect_problem("orders", "deleted")
+    assert "the source still has offsets 0 to 1" in back.refusal("orders")
+    target.delete_records("orders", 2)
+    back.promote("orders")
+
+
+def test_compaction_that_was_turned_on_at_the_mirror_is_reported_as_a_loss(mirror, target):
+    copier = mirror.run()
+    assert eventually(True, lambda: mirror.status().get("orders", {}).get("reported_ms", 0) > 0)
+    copier.kill()
+    target.configure("orders", "cleanup.policy", "compact")
+
+    copier.start()
+
+    mirror.expect_problem("orders", "lost")
+    assert eventually("delete", lambda: target.setting("orders", "cleanup.policy")) == "delete"
+
+
+@pytest.mark.slow
+def test_a_tombstone_that_was_never_copied_blocks_even_a_quick_promotion(mirror, source):
+    source.create(config=compaction.COMPACTED, name="prices")
+    source.write("prices", ("deleted", "1"), *((f"kept {number}", "1") for number in range(20)))
+    mirror.copy("prices")
+    source.write("prices", ("deleted", None))
+    compaction.compact(source, "prices", lambda: "deleted" not in dict(compaction.table(source, "prices")))
+
+    assert "tombstone expired" in mirror.refusal("prices", "--tail-only")
+
+
+@pytest.mark.slow
+def test_a_second_loss_in_a_partition_blocks_the_promotion_again(mirror, source):
+    mirror.copy("orders")
+    for start in (4, 6):
+        source.write("orders", "lost", "kept")
+        source.delete_records("orders", start)
+        assert f"deleted offsets {start - 1} to {start - 1}" in mirror.refusal("orders")
+
+    mirror.promote("orders")
+
+
+@pytest.mark.slow
+def test_a_promoted_topic_that_is_deleted_does_not_come_back_as_a_mirror(mirror, source, target):
+    copier = mirror.run()
+    mirror.expect_equal("orders")
+    mirror.promote("orders")
+    source.write("orders", "stranded")
+    mirror.expect_problem("orders", "source-grew")
+
+    target.delete("orders")
+
+    expect_in_log(copier, "was deleted after its promotion")
+    source.create(name="later")
+    assert eventually({"later": "following"}, mirror.states) == {"later": "following"}

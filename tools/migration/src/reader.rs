@@ -21,7 +21,9 @@ use crate::side::{Side, offset};
 use crate::topics::{self, Partition, Place, unavailable};
 
 /// Largest response, unless its first batch is larger.
-const FETCH_BYTES: i32 = 4 * 1024 * 1024;
+const FETCH_BYTES: u64 = 4 * 1024 * 1024;
+/// The size that a fetch allows for each offset that is left, so that reading a few records doesn't fetch megabytes.
+const OFFSET_BYTES: u64 = 16 * 1024;
 /// Longest wait of a fetch. The records exist already, so only a new leader may lack them.
 const WAIT_MS_MAX: i32 = 500;
 
@@ -170,13 +172,15 @@ impl<'a> Reader<'a> {
     }
 
     async fn fetch(&mut self) -> Result<(), ReadError> {
+        let offset_count = self.partition.stable_end.0 - self.position.0;
+        let bytes_max = offset_count.saturating_mul(OFFSET_BYTES).min(FETCH_BYTES) as i32;
         let (place, position, leader) = (self.place, self.position, &mut self.partition.leader);
         let mut is_retry = false;
         let attempt = async |side: &mut Side| {
             if std::mem::replace(&mut is_retry, true) {
                 *leader = side.cluster.layout(Some(&place.0)).await?.leaders.remove(&place.1).unwrap_or(*leader);
             }
-            settled(fetch(side, place, *leader, position).await)
+            settled(fetch(side, place, *leader, position, bytes_max).await)
         };
         let fetched = self.side.retried(attempt).await.map_err(ReadError::Cluster)?;
         match fetched.map_err(|reason| self.unreadable(&reason))? {
@@ -198,17 +202,23 @@ impl<'a> Reader<'a> {
     }
 }
 
-async fn fetch(side: &mut Side, place: &Place, leader: NodeId, from: Offset) -> Result<Fetched, RunError> {
+async fn fetch(
+    side: &mut Side,
+    place: &Place,
+    leader: NodeId,
+    from: Offset,
+    bytes_max: i32,
+) -> Result<Fetched, RunError> {
     let partition = FetchPartition {
         partition: place.1.0.cast_signed(),
         fetch_offset: from.0.cast_signed(),
-        partition_max_bytes: FETCH_BYTES,
+        partition_max_bytes: bytes_max,
         ..Default::default()
     };
     let request = FetchRequest {
         max_wait_ms: WAIT_MS_MAX,
         min_bytes: 1,
-        max_bytes: FETCH_BYTES,
+        max_bytes: bytes_max,
         isolation_level: IsolationLevel::ReadCommitted.to_kafka(),
         topics: [FetchTopic { topic: &place.0, partitions: [partition].into(), ..Default::default() }].into(),
         ..Default::default()

@@ -1,8 +1,8 @@
 //! Copies ACLs and quotas, and lists the users that are missing, because Kafka does not reveal passwords.
 //!
 //! The source is not trusted, so it must not be able to make anyone an administrator here, or to lock ours out. That is
-//! why we never remove or overwrite anything, and leave out ACLs on the cluster, ACLs that would open a topic that is not
-//! a mirror, and quotas that could apply to our built-in users.
+//! why we never remove or overwrite anything, and leave out ACLs on the cluster, ACLs that would open or lock this
+//! cluster's own topics and groups, and quotas that could apply to our built-in users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,17 @@ use ouzel_migration::access::{self as source_access, EntityQuotas, ScramUser};
 use ouzel_migration::error::settled;
 use ouzel_migration::side::Side;
 use ouzel_protocol::access::{
-    ADMIN_USER, AclBinding, AclBindingFilter, Permission, QuotaEntity, QuotaKey, ResourceType, TOKEN_USER,
+    ADMIN_USER, AclBinding, AclBindingFilter, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, TOKEN_USER,
+    WILDCARD,
 };
-use ouzel_protocol::native::{MirrorProblem, MirrorProblemKind};
+use ouzel_protocol::native::{MirrorPhase, MirrorProblem, MirrorProblemKind};
 use ouzel_protocol::units::counted;
 use ouzel_toolkit::kafka::RunError;
+
+use crate::copier::Copier;
+use crate::error::MirrorError;
+use crate::groups::read_groups;
+use crate::selection::Selection;
 
 /// The most ACLs that we accept from a source, which is as many as a cluster can store.
 const SOURCE_ACL_COUNT_MAX: usize = 40_000;
@@ -29,18 +35,19 @@ const BUILT_IN_USERS: [&str; 2] = [ADMIN_USER, TOKEN_USER];
 
 /// Adds the source's ACLs and quotas that are missing here. Returns one problem for each kind of difference that
 /// remains.
-pub(crate) async fn copy(source: &mut Side, admin: &Admin) -> Vec<MirrorProblem> {
+pub(crate) async fn copy(copier: &Copier) -> Vec<MirrorProblem> {
     let mut problems = Vec::new();
-    if let Err(unreachable) = copy_all(source, admin, &mut problems).await {
+    if let Err(unreachable) = copy_all(copier, &mut problems).await {
         problems.push(unreachable);
     }
     problems.iter().map(|text| problem(text)).collect()
 }
 
 /// Fails if the source does not respond, so that we only wait for it once.
-async fn copy_all(source: &mut Side, admin: &Admin, problems: &mut Vec<String>) -> Result<(), String> {
+async fn copy_all(copier: &Copier, problems: &mut Vec<String>) -> Result<(), String> {
+    let (source, admin) = (&mut copier.source.lease(), &copier.admin);
     match read(source, async |side| source_access::acls(side).await).await? {
-        Ok(Some(acls)) => match copy_acls(acls, admin).await {
+        Ok(Some(acls)) => match copy_acls(acls, copier).await {
             Ok(found) => problems.extend(found),
             Err(error) => problems.push(format!("cannot copy the ACLs: {error}")),
         },
@@ -73,28 +80,31 @@ async fn read<T>(
     outcome.map_err(|error| format!("cannot copy ACLs and quotas: {error}"))
 }
 
-async fn copy_acls(mut wanted: BTreeSet<AclBinding>, admin: &Admin) -> Result<Vec<String>, ClientError> {
+async fn copy_acls(mut wanted: BTreeSet<AclBinding>, copier: &Copier) -> Result<Vec<String>, MirrorError> {
+    let admin = &copier.admin;
     wanted.retain(is_copied);
     if wanted.len() > SOURCE_ACL_COUNT_MAX {
         return Ok(vec![format!("no ACL was copied, because the source has more than {SOURCE_ACL_COUNT_MAX}")]);
     }
 
     let present = our_acls(admin).await?;
-    let missing = wanted.difference(&present).cloned();
-    let (denials, allows): (Vec<_>, Vec<_>) = missing.partition(|acl| acl.permission == Permission::Deny);
+    let missing = Vec::from_iter(wanted.difference(&present).cloned());
+    let own = if missing.is_empty() { Vec::new() } else { own_resources(copier).await? };
+    let affects_own = |acl: &AclBinding| own.iter().any(|(kind, name)| acl.resource_type == *kind && acl.covers(name));
+    let (withheld, missing): (Vec<_>, Vec<_>) = missing.into_iter().partition(affects_own);
+    let (denials, allows): (Vec<_>, Vec<_>) = missing.into_iter().partition(|acl| acl.permission == Permission::Deny);
 
     let mut problems = Vec::new();
-    let own_topics = own_topics(admin).await?;
-    let opens_own_topic =
-        |acl: &AclBinding| acl.resource_type == ResourceType::Topic && own_topics.iter().any(|topic| acl.covers(topic));
-    let (withheld, allows): (Vec<_>, Vec<_>) = allows.into_iter().partition(opens_own_topic);
     if let Some(first) = withheld.first() {
         let count = counted(withheld.len(), "ACL");
-        problems.push(format!("{count} would open a topic that is not a mirror, so add by hand: {first}"));
+        problems.push(format!("{count} would apply to this cluster's own topics or groups, so add by hand: {first}"));
     }
 
     // Without one of the denials, an allow could grant more here than it does at the source.
-    if let Some(rejected) = add_acls(&denials, admin).await? {
+    let is_pattern = |acl: &AclBinding| acl.pattern_type == PatternType::Prefixed || acl.name == WILDCARD;
+    let withheld_denial = withheld.iter().find(|acl| acl.permission == Permission::Deny && is_pattern(acl));
+    let rejected = add_acls(&denials, admin).await?;
+    if let Some(rejected) = rejected.or(withheld_denial.map(|acl| format!("you have to add this one by hand: {acl}"))) {
         problems.push(format!("no ACL that allows access is copied until all denials are, but {rejected}"));
     } else {
         problems.extend(add_acls(&allows, admin).await?);
@@ -111,13 +121,21 @@ async fn copy_acls(mut wanted: BTreeSet<AclBinding>, admin: &Admin) -> Result<Ve
     Ok(problems)
 }
 
-/// Returns the topics here that did not come from a source.
-async fn own_topics(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
-    let mut topics = BTreeSet::from_iter(admin.list_topics().await?.into_iter().map(|(name, ..)| name));
-    for mirror in admin.mirrors().await? {
+/// Returns the topics here that don't follow a source, and the groups that read them.
+async fn own_resources(copier: &Copier) -> Result<Vec<(ResourceType, String)>, MirrorError> {
+    let mut topics = BTreeSet::from_iter(copier.admin.list_topics().await?.into_iter().map(|(name, ..)| name));
+    for mirror in copier.admin.mirrors().await?.iter().filter(|mirror| mirror.state.phase != MirrorPhase::Promoted) {
         topics.remove(&mirror.name);
     }
-    Ok(topics)
+
+    let mut own = Vec::new();
+    for (name, group) in read_groups(&copier.target, &Selection::default()).await? {
+        if !group.is_ok_and(|group| group.offsets.keys().all(|(topic, _)| !topics.contains(topic))) {
+            own.push((ResourceType::Group, name));
+        }
+    }
+    own.extend(topics.into_iter().map(|name| (ResourceType::Topic, name)));
+    Ok(own)
 }
 
 /// Adds ACLs, and describes those that were rejected.

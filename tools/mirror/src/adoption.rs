@@ -46,7 +46,7 @@ pub(crate) fn candidates(copier: &Copier, with_promoted: bool) -> Vec<String> {
     let (topics, target) = (copier.topics.borrow(), copier.target_catalog.borrow());
     let is_candidate = |name: &&String| match topics.get(*name) {
         Some(topic) => with_promoted && topic.description.state.phase == MirrorPhase::Promoted,
-        None => target.topics.contains_key(*name),
+        None => target.topics.contains_key(*name) && !copier.retired.borrow().contains(*name),
     };
     copier.source_catalog().topics.keys().filter(is_candidate).cloned().collect()
 }

@@ -1,7 +1,7 @@
 //! The state that the parts of the copier share. They are futures of one task, so none holds a borrow while it waits.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
@@ -67,6 +67,8 @@ pub struct Copier {
     pub(crate) shared_problems: RefCell<Vec<MirrorProblem>>,
     /// The selected topics that have no mirror, each with the reason. Only `ouzel mirror run` looks for them.
     pub(crate) unmirrored: RefCell<BTreeMap<String, String>>,
+    /// The promoted topics that somebody has deleted here, which must not come back as mirrors.
+    pub(crate) retired: RefCell<BTreeSet<String>>,
     pub(crate) copied_bytes: Cell<u64>,
     pub(crate) compared_bytes: AtomicU64,
     notify: Box<dyn Fn(Event)>,
@@ -115,6 +117,7 @@ impl Copier {
             topics_seen_at: Cell::new(None),
             shared_problems: RefCell::default(),
             unmirrored: RefCell::default(),
+            retired: RefCell::default(),
             copied_bytes: Cell::new(0),
             compared_bytes: AtomicU64::new(0),
             notify,

@@ -18,7 +18,7 @@ use crate::adoption::{Adoption, Outcome};
 use crate::catalog::{Bound, offset_of};
 use crate::copier::{Copier, Event, MirrorTopic, SchemaCopy, now_ms};
 use crate::error::MirrorError;
-use crate::groups::GroupSnapshot;
+use crate::groups::{GroupSnapshot, report_pause};
 use crate::history::{LogPair, Mismatch};
 use crate::proof::prove_prefix;
 use crate::reports::{Reporter, Watermarks};
@@ -202,6 +202,7 @@ async fn follow_groups(copier: &Copier) -> Infallible {
             }
             Err(error) => {
                 copier.warn(format!("cannot copy the groups: {error}; trying again"));
+                report_pause(copier, &format!("because of an error: {error}"));
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -215,8 +216,15 @@ async fn copy_groups(copier: &Copier, previous: Option<GroupSnapshot>) -> Result
         snapshot.groups.entry(name).and_modify(|group| group.keep_higher_offsets(earlier));
     }
 
+    let mut checked_at = Instant::now();
     while !snapshot.is_covered(copier) {
-        snapshot.report_wait(copier);
+        if checked_at.elapsed() >= ROUND {
+            checked_at = Instant::now();
+            if snapshot.is_outdated(copier).await {
+                return Ok(snapshot);
+            }
+            snapshot.report_wait(copier);
+        }
         sleep(COVERAGE_CHECK_PAUSE).await;
     }
     let omissions = snapshot.commit(copier).await?;
@@ -235,7 +243,7 @@ async fn follow_the_rest(copier: &Copier, copies_access: bool, schemas: Option<S
 
         let mut problems = Vec::new();
         if copies_access {
-            problems.extend(access::copy(&mut copier.source.lease(), &copier.admin).await);
+            problems.extend(access::copy(copier).await);
         }
         if let Some(copy_schemas) = schemas {
             problems.extend(copy_schemas().await);

@@ -27,12 +27,13 @@ use crate::catalog::{Bound, Catalog};
 use crate::copier::Copier;
 use crate::endpoint::{CONCURRENCY, Endpoint};
 use crate::error::MirrorError;
+use crate::selection::Selection;
 use crate::topics;
 
 /// How long an open transaction may hold up all groups. Kafka aborts one after 15 minutes at the latest, unless it hangs.
 const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(20 * 60);
-/// How long it may do so before the status says so.
-const TRANSACTION_WAIT_REPORTED: Duration = Duration::from_secs(20);
+/// How long a partition may hold up all groups before the status says so.
+const WAIT_REPORTED: Duration = Duration::from_secs(20);
 /// The groups that a problem names.
 const NAMED_GROUP_COUNT_MAX: usize = 3;
 
@@ -77,7 +78,7 @@ impl GroupSnapshot {
 
         let mut groups = BTreeMap::new();
         let mut unreadable = Vec::new();
-        for (name, group) in read_groups(copier, source).await? {
+        for (name, group) in read_groups(source, &copier.selection).await? {
             match group {
                 Err(reason) => {
                     unreadable.push(format!("cannot read the offsets of group {name} on the source: {reason}"))
@@ -108,17 +109,22 @@ impl GroupSnapshot {
         })
     }
 
-    /// Reports each partition whose open transaction has kept the snapshot from being covered for a while.
+    /// Returns whether the source has been truncated below a watermark, which the mirror may then never reach.
+    pub(crate) async fn is_outdated(&self, copier: &Copier) -> bool {
+        let ends = copier.source_catalog().offsets(&copier.source, Bound::HighWatermark).await;
+        ends.iter().any(|(place, end)| self.watermarks.get(place).is_some_and(|watermark| watermark > end))
+    }
+
+    /// Reports a partition that has kept the snapshot from being covered for a while.
     pub(crate) fn report_wait(&self, copier: &Copier) {
-        if self.taken_at.elapsed() < TRANSACTION_WAIT_REPORTED {
-            return;
-        }
-        for (place, watermark) in &self.watermarks {
-            if copier.partition(place).is_some_and(|one| one.is_at_stable_end.get() && !one.has_reached(*watermark)) {
-                let text =
-                    format!("no group is being copied until the open transaction in partition {} has ended", place.1);
-                copier.set_problem(&place.0, MirrorProblemKind::Group, Some(text));
-            }
+        let partitions = self.watermarks.iter().filter_map(|(place, end)| Some((copier.partition(place)?, *end)));
+        let mut behind = partitions.filter(|(partition, end)| !partition.has_reached(*end) && !partition.is_stopped());
+        if let Some((partition, _)) = behind.next()
+            && self.taken_at.elapsed() >= WAIT_REPORTED
+        {
+            let (topic, index) = &partition.place;
+            let event = if partition.is_at_stable_end.get() { "ends its open transaction" } else { "has caught up" };
+            report_pause(copier, &format!("until topic {topic} partition {index} {event}"));
         }
     }
 
@@ -126,7 +132,7 @@ impl GroupSnapshot {
     /// It may have expired, or somebody may have deleted it to make the group start over.
     pub(crate) async fn deleted_offsets(&self, copier: &Copier) -> Result<Vec<(String, Place)>, MirrorError> {
         let mut deleted = Vec::new();
-        for (name, ours) in read_groups(copier, &copier.target).await? {
+        for (name, ours) in read_groups(&copier.target, &copier.selection).await? {
             let Ok(mut ours) = ours else { continue };
             let theirs = self.groups.get(&name);
             ours.offsets.retain(|place, _| {
@@ -249,13 +255,20 @@ async fn commit_group(admin: &Admin, request: &MirrorGroupRequest) -> Result<Mir
     Ok(outcome)
 }
 
+/// Reports in every mirror that no group is being copied. `why` continues that sentence.
+pub(crate) fn report_pause(copier: &Copier, why: &str) {
+    for topic in copier.topics.borrow_mut().values_mut().filter(|topic| !topic.partitions.is_empty()) {
+        topic.problems.insert(MirrorProblemKind::Group, format!("no group's offsets are being copied {why}"));
+    }
+}
+
 /// Returns the selected groups of a cluster, each with its offsets or the reason why they cannot be read.
-async fn read_groups(
-    copier: &Copier,
+pub(crate) async fn read_groups(
     cluster: &Endpoint,
+    selection: &Selection,
 ) -> Result<Vec<(String, Result<SourceGroup, String>)>, MirrorError> {
     let listed = list(&mut cluster.lease()).await.map_err(|error| cluster.failed(error))?;
-    let reads = stream::iter(listed.into_iter().filter(|(name, _)| copier.selection.has_group(name)))
+    let reads = stream::iter(listed.into_iter().filter(|(name, _)| selection.has_group(name)))
         .map(async |(name, listing)| {
             let group = settled(read_group(&mut cluster.lease(), &name, listing).await)?;
             Ok::<_, RunError>((name, group))

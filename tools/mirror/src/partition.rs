@@ -31,6 +31,8 @@ pub(crate) struct MirrorPartition {
     pub(crate) is_at_stable_end: Cell<bool>,
     /// The divergence or the loss that this copier has found.
     pub(crate) findings: RefCell<Vec<MirrorProblem>>,
+    /// The offsets that the source still has, but that the mirror has deleted.
+    missing: Cell<Option<(Offset, Offset)>>,
     failure: RefCell<Option<Failure>>,
 }
 
@@ -52,8 +54,8 @@ pub(crate) struct Position {
     pub(crate) end: Offset,
     /// The source's log start, which is beyond `end` if there is a gap to skip.
     pub(crate) source_start: Offset,
-    /// The log start that this copier has last imported.
-    pub(crate) imported_start: Offset,
+    /// The log start of the mirror, as far as this copier knows.
+    pub(crate) start: Offset,
 }
 
 #[derive(Debug)]
@@ -82,6 +84,7 @@ impl MirrorPartition {
             copied_to: Cell::new(None),
             is_at_stable_end: Cell::new(false),
             findings: RefCell::default(),
+            missing: Cell::new(None),
             failure: RefCell::default(),
         }
     }
@@ -129,6 +132,21 @@ impl MirrorPartition {
         let mut findings = self.findings.borrow_mut();
         findings.retain(|finding| finding.kind != kind);
         findings.push(MirrorProblem { kind, partition: Some(self.place.1), text });
+    }
+
+    /// Compares the log starts. The source's must have been read after the mirror's, since the mirror follows it.
+    pub(crate) fn compare_starts(&self, mirror_start: Offset, source_start: Offset) {
+        self.missing.set((source_start < mirror_start).then(|| (source_start, Offset(mirror_start.0 - 1))));
+    }
+
+    /// Returns the problem of a mirror that starts after its source, which ends once the source's start has followed.
+    pub(crate) fn missing_start(&self) -> Option<MirrorProblem> {
+        let (first, last) = self.missing.get()?;
+        let text = format!(
+            "the source still has offsets {first} to {last}, which were deleted here; delete the topic to copy it again, \
+             or delete these records on the source"
+        );
+        Some(MirrorProblem { kind: MirrorProblemKind::Deleted, partition: Some(self.place.1), text })
     }
 
     /// Returns the reason why the partition has made no progress for a while.

@@ -51,7 +51,7 @@ pub struct Plan {
 pub struct PromoteOptions<'a> {
     /// How long to wait for the source to become idle.
     pub wait: Duration,
-    /// Whether to rely on the copier's proofs instead of comparing all records.
+    /// Whether to rely on the copier's proofs instead of comparing all records, except in compacted topics.
     pub is_tail_only: bool,
     /// Copies the schemas, if that is wanted.
     pub schemas: Option<SchemaCopy<'a>>,
@@ -231,12 +231,10 @@ impl Promotion<'_, '_> {
     /// Compares the records that each partition has got since the last call.
     async fn compare(&mut self) -> Result<(), MirrorError> {
         let copier = self.copier;
-        if self.options.is_tail_only {
-            return Ok(());
-        }
-
         copier.refresh_catalogs().await?;
-        let partitions = copier.partitions();
+        let mut partitions = copier.partitions();
+        // Only a full comparison finds a key whose tombstone expired before it was copied.
+        partitions.retain(|partition| !self.options.is_tail_only || copier.is_compacted(&partition.place.0));
         let jobs =
             partitions.iter().map(|partition| (partition, self.compared.remove(&partition.place).unwrap_or_default()));
         let mut comparisons = stream::iter(Vec::from_iter(jobs))
@@ -287,9 +285,7 @@ impl Promotion<'_, '_> {
         for planned in &self.plan.mirrors {
             let Some(topic) = topics.get(&planned.name) else { continue };
             let is_new = |problem: &&MirrorProblem| {
-                let mut known = planned.report.problems.iter();
-                problem.kind == MirrorProblemKind::Lost
-                    && !known.any(|known| (known.kind, known.partition) == (problem.kind, problem.partition))
+                problem.kind == MirrorProblemKind::Lost && !planned.report.problems.contains(problem)
             };
             let found = reports::problems(self.copier, topic);
             let problems = topic.description.report.problems.iter().chain(&found);

@@ -35,10 +35,16 @@ async fn find_position(copier: &Copier, partition: &MirrorPartition) -> Result<P
     // The epoch is from before the proof, so a fetch fails if the leader has changed at any time since.
     let leader = copier.source_catalog().leader(place).ok_or_else(|| "it has no leader on the source".to_owned())?;
     let end = mirror_end(copier, partition).await?;
+    let logs = || copier.log_pair(place, copier.is_compacted(&place.0));
+    let start = match end {
+        Offset::ZERO => end,
+        _ => offset_of(&copier.target, place, logs()?.copy.leader, Bound::Start).await?,
+    };
     let source_start = offset_of(&copier.source, place, leader.node, Bound::Start).await?;
+    partition.compare_starts(start, source_start);
 
     if end > Offset::ZERO && !Mutation::MirrorProofSkipped.is_active() {
-        prove_prefix(&copier.log_pair(place, copier.is_compacted(&place.0))?, source_start, end).await?;
+        prove_prefix(&logs()?, source_start, end).await?;
     }
     // A new mirror starts wherever its source does, but an empty one that was in sync has missed records.
     let was_in_sync = copier.topics.borrow().get(&place.0).is_some_and(|one| one.description.report.synced_ms > 0);
@@ -48,7 +54,7 @@ async fn find_position(copier: &Copier, partition: &MirrorPartition) -> Result<P
         // Once the gap has been skipped, nothing shows it any more.
         reports::store_findings(copier, &place.0).await.map_err(|error| error.to_string())?;
     }
-    Ok(Position { leader, end, source_start, imported_start: Offset::ZERO })
+    Ok(Position { leader, end, source_start, start })
 }
 
 /// Proves that a copy that ends at `end` is a prefix of an original that starts at `start`. Returns the comparison of

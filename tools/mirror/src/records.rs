@@ -16,7 +16,7 @@ use crate::copier::Copier;
 use crate::endpoint::CONCURRENCY;
 use crate::partition::{MirrorPartition, Stage};
 use crate::proof::prove;
-use crate::transfer::{Wanted, transfer};
+use crate::transfer::{FetchLimits, Wanted, transfer};
 
 /// The concurrent fetches at all nodes together, unless there are more nodes. While one is imported, others are read.
 const LANE_COUNT: usize = 8;
@@ -25,7 +25,13 @@ const NODE_LANE_COUNT_MAX: usize = 4;
 const ALL_RESPONSES_BYTES: usize = 32 * 1024 * 1024;
 const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 const RESPONSE_BYTES_MIN: usize = 16 * 1024;
+/// A lane starts with responses of this size, and keeps them small enough to arrive within `TRANSFER_TIME`. Over a slow
+/// link, larger ones would time out again and again.
+const RESPONSE_BYTES_FIRST: usize = 256 * 1024;
+const TRANSFER_TIME: Duration = Duration::from_secs(5);
 const FETCH_PARTITION_COUNT_MAX: usize = 1_000;
+/// How long the source may hold the fetches of a lane while none of its partitions has new records.
+const WAIT_MAX: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(50);
 /// How often the leaders are looked up while a partition is failing.
 const LEADER_REFRESH_PAUSE: Duration = Duration::from_secs(1);
@@ -33,10 +39,16 @@ const LEADER_REFRESH_PAUSE: Duration = Duration::from_secs(1);
 /// A node of the source, and one of the connections to it.
 type Lane = (NodeId, usize);
 
+/// What a lane keeps between its transfers.
+struct LaneState {
+    connection: Option<Connection>,
+    response_bytes: usize,
+}
+
 /// A job that has ended.
 enum Finished {
     Proof,
-    Transfer(Lane, Option<Box<Connection>>),
+    Transfer(Lane, Box<LaneState>),
     Refresh,
 }
 
@@ -46,7 +58,7 @@ struct Scheduler<'a> {
     jobs: FuturesUnordered<LocalBoxFuture<'a, Finished>>,
     proof_count: usize,
     busy_lanes: BTreeSet<Lane>,
-    connections: BTreeMap<Lane, Connection>,
+    idle_lanes: BTreeMap<Lane, LaneState>,
     /// When the leaders may be looked up again. `None` while that is in progress.
     refresh_at: Option<Instant>,
     /// The copied bytes that the rate limit has counted, and the time until which they use it up.
@@ -62,7 +74,7 @@ pub(crate) async fn copy(copier: &Copier, bytes_per_second: Option<u64>) -> Infa
         jobs: FuturesUnordered::new(),
         proof_count: 0,
         busy_lanes: BTreeSet::new(),
-        connections: BTreeMap::new(),
+        idle_lanes: BTreeMap::new(),
         refresh_at: Some(Instant::now()),
         counted_bytes: 0,
         paid_until: Instant::now(),
@@ -79,7 +91,9 @@ pub(crate) async fn copy(copier: &Copier, bytes_per_second: Option<u64>) -> Infa
 impl Scheduler<'_> {
     fn start_jobs(&mut self) {
         let now = Instant::now();
-        let node_count = self.copier.source_catalog().nodes.len().max(1);
+        let catalog = self.copier.source_catalog();
+        self.idle_lanes.retain(|(node, _), _| catalog.nodes.contains_key(node));
+        let node_count = catalog.nodes.len().max(1);
         let lanes_per_node = (LANE_COUNT / node_count).clamp(1, NODE_LANE_COUNT_MAX);
         let may_fetch = self.is_within_rate(now);
 
@@ -128,16 +142,20 @@ impl Scheduler<'_> {
     fn start_transfer(&mut self, lane: Lane, mut wanted: Vec<Wanted>, bytes_max: usize) {
         // The source fills its response in the order of the request.
         wanted.sort_by_key(|(partition, _)| partition.served_at.get());
+        let wait = WAIT_MAX / wanted.len().div_ceil(FETCH_PARTITION_COUNT_MAX) as u32;
         wanted.truncate(FETCH_PARTITION_COUNT_MAX);
         wanted.iter().for_each(|(partition, _)| partition.is_busy.set(true));
 
         let copier = self.copier;
-        let mut connection = self.connections.remove(&lane);
+        let first = LaneState { connection: None, response_bytes: RESPONSE_BYTES_FIRST };
+        let mut state = Box::new(self.idle_lanes.remove(&lane).unwrap_or(first));
         self.busy_lanes.insert(lane);
         self.jobs.push(Box::pin(async move {
-            transfer(copier, lane.0, &mut connection, &wanted, bytes_max).await;
+            let (began, bytes) = (Instant::now(), state.response_bytes.min(bytes_max));
+            transfer(copier, lane.0, &mut state.connection, &wanted, FetchLimits { bytes, wait }).await;
+            state.response_bytes = next_response_bytes(bytes, began.elapsed());
             wanted.iter().for_each(|(partition, _)| partition.is_busy.set(false));
-            Finished::Transfer(lane, connection.map(Box::new))
+            Finished::Transfer(lane, state)
         }));
     }
 
@@ -145,9 +163,9 @@ impl Scheduler<'_> {
         match finished {
             Finished::Proof => self.proof_count -= 1,
             Finished::Refresh => self.refresh_at = Some(Instant::now() + LEADER_REFRESH_PAUSE),
-            Finished::Transfer(lane, connection) => {
+            Finished::Transfer(lane, state) => {
                 self.busy_lanes.remove(&lane);
-                self.connections.extend(connection.map(|connection| (lane, *connection)));
+                self.idle_lanes.insert(lane, *state);
             }
         }
     }
@@ -162,5 +180,25 @@ impl Scheduler<'_> {
         let floor = now.checked_sub(Duration::from_secs(1)).unwrap_or(now);
         self.paid_until = self.paid_until.max(floor) + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64);
         self.paid_until <= now
+    }
+}
+
+/// Returns the size of a lane's next response, given the limit for the last one and how long its transfer took.
+fn next_response_bytes(bytes: usize, elapsed: Duration) -> usize {
+    let factor = TRANSFER_TIME.div_duration_f64(elapsed).min(2.0);
+    ((bytes as f64 * factor) as usize).max(RESPONSE_BYTES_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_settle_at_the_size_that_a_link_can_deliver_in_time() {
+        for (start, bytes_per_second) in [(RESPONSE_BYTES_MAX, 20_000.0), (RESPONSE_BYTES_FIRST, 500_000.0)] {
+            let duration = |bytes: usize| Duration::from_secs_f64(bytes as f64 / bytes_per_second);
+            let bytes = (0..5).fold(start, |bytes, _| next_response_bytes(bytes, duration(bytes)));
+            assert!(duration(bytes).abs_diff(TRANSFER_TIME) < Duration::from_millis(10), "{bytes}");
+        }
     }
 }

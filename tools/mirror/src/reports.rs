@@ -16,8 +16,10 @@ use crate::partition::Stage;
 
 /// How often the reports are stored if nothing but their figures changes. Each time writes to the metadata log.
 const REPORT_PAUSE: Duration = Duration::from_secs(30);
-/// The stalled partitions that a report names.
-const STALL_COUNT_MAX: usize = 3;
+/// The partitions that a report names for each problem that may pass.
+const NAMED_PARTITION_COUNT_MAX: usize = 3;
+/// The problems in one request, unless a single topic has more.
+const REQUEST_PROBLEM_COUNT_MAX: usize = 2_000;
 
 /// The source's high watermarks at one moment.
 #[derive(Debug, Default)]
@@ -140,7 +142,9 @@ fn own_problems(topic: &MirrorTopic) -> Vec<MirrorProblem> {
     let mut problems = Vec::from_iter(whole);
     if topic.description.state.phase != MirrorPhase::Promoted {
         problems.extend(topic.partitions.iter().flat_map(|partition| partition.findings.borrow().clone()));
-        problems.extend(topic.partitions.iter().filter_map(|partition| partition.stall()).take(STALL_COUNT_MAX));
+        problems
+            .extend(topic.partitions.iter().filter_map(|partition| partition.stall()).take(NAMED_PARTITION_COUNT_MAX));
+        problems.extend(topic.partitions.iter().filter_map(|one| one.missing_start()).take(NAMED_PARTITION_COUNT_MAX));
     }
     problems
 }
@@ -165,7 +169,8 @@ pub(crate) fn describe(topic: &str, problem: &MirrorProblem) -> String {
 
 async fn store(copier: &Copier, reports: &[(TopicId, MirrorReport)]) -> Result<(), MirrorError> {
     // Small requests keep the records of the metadata log small.
-    for reports in reports.chunks(MIRROR_TOPIC_COUNT_MAX / 10) {
+    let problem_count = reports.iter().map(|(_, report)| report.problems.len()).fold(1, usize::max);
+    for reports in reports.chunks((REQUEST_PROBLEM_COUNT_MAX / problem_count).clamp(1, MIRROR_TOPIC_COUNT_MAX / 10)) {
         copier.admin.alter_mirrors(&MirrorChange::Report { reports: reports.to_vec() }).await?;
     }
     Ok(())

@@ -33,7 +33,7 @@ impl Selection {
     }
 
     /// Returns the values of `--topic` that match none of these names.
-    pub(crate) fn unmatched_topics<'a>(&self, names: impl Iterator<Item = &'a String> + Clone) -> Vec<&String> {
+    pub fn unmatched_topics<'a>(&self, names: impl Iterator<Item = &'a String> + Clone) -> Vec<&String> {
         let is_unmatched = |pattern: &&String| !names.clone().any(|name| matches(std::slice::from_ref(pattern), name));
         self.topics.iter().filter(is_unmatched).collect()
     }

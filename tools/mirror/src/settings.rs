@@ -11,6 +11,7 @@ use ouzel_protocol::native::MirrorProblemKind;
 use crate::copier::Copier;
 use crate::endpoint::Endpoint;
 use crate::error::MirrorError;
+use crate::reports;
 
 /// The settings that belong to a cluster rather than to its topics. The source must not choose our durability, our
 /// backups or what we keep in the bucket.
@@ -54,6 +55,10 @@ async fn copy_one(
     source: &Settings,
     target: &Settings,
 ) -> Result<Option<String>, MirrorError> {
+    if is_compacted(target) && !is_compacted(source) && copier.selection.has_setting("cleanup.policy") {
+        report_compaction(copier, topic).await?;
+    }
+
     let mut changes = Vec::new();
     for (name, setting) in source {
         let is_own = NOT_COMPARED.contains(&name.as_str()) || OWN_PREFIXES.iter().any(|own| name.starts_with(own));
@@ -83,6 +88,19 @@ async fn copy_one(
             Some(is_compacted(source) || is_compacted(target) && !copier.selection.has_setting("cleanup.policy"));
     }
     Ok(problem)
+}
+
+/// Stores that a mirror is compacted although its source is not, unless the source has only just stopped compacting.
+async fn report_compaction(copier: &Copier, topic: &str) -> Result<(), MirrorError> {
+    let has_records = copier.topics.borrow().get(topic).is_some_and(|one| one.description.report.reported_ms > 0);
+    if !has_records || copier.is_compacted(topic) {
+        return Ok(());
+    }
+
+    let text =
+        "compaction was on here but not on the source, so records may be missing; delete the topic to copy it again";
+    copier.set_problem(topic, MirrorProblemKind::Lost, Some(text.to_owned()));
+    reports::store_findings(copier, topic).await
 }
 
 /// Changes settings. The inner error is the broker's reason for refusing them.

@@ -71,7 +71,8 @@ async fn create_mirrors(copier: &Copier, source: &Catalog) -> Result<BTreeMap<St
     let target = Rc::clone(&copier.target_catalog.borrow());
     let mut refusals = BTreeMap::new();
     for (name, listed) in &source.topics {
-        if target.topics.contains_key(name) || listed.leaders.is_empty() {
+        retire_if_deleted(copier, name, &target);
+        if target.topics.contains_key(name) || listed.leaders.is_empty() || copier.retired.borrow().contains(name) {
             continue;
         }
 
@@ -84,6 +85,17 @@ async fn create_mirrors(copier: &Copier, source: &Catalog) -> Result<BTreeMap<St
         }
     }
     Ok(refusals)
+}
+
+/// Remembers a promoted topic that has been deleted or recreated here, as a reset of Kafka Streams does. One that could
+/// not be adopted is the exception, because deleting it is how the user asks for a new copy.
+fn retire_if_deleted(copier: &Copier, name: &str, target: &Catalog) {
+    let known_id = copier.topics.borrow().get(name).map(|topic| topic.description.topic_id);
+    let is_deleted = target.topics.get(name).map(|topic| topic.topic_id) != known_id;
+    if copier.is_promoted(name) && is_deleted && !copier.unmirrored.borrow().contains_key(name) {
+        copier.retired.borrow_mut().insert(name.to_owned());
+        copier.note(format!("topic {name} was deleted after its promotion; restart the copier to mirror it again"));
+    }
 }
 
 /// Replaces the copier's topics with the current ones, and keeps what it knows about those that haven't changed.

@@ -19,12 +19,17 @@ use crate::copier::{Copier, now_ms};
 use crate::endpoint::CLIENT_ID;
 use crate::partition::{MirrorPartition, Position};
 
-/// How long the source may hold a fetch that has no records yet.
-const WAIT_MS_MAX: i32 = 500;
 /// The least that a partition may add to a response.
 const PARTITION_BYTES_MIN: usize = 1024 * 1024;
 /// The longest pause that the source's quotas can ask for.
 const THROTTLE_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The size of a response, unless its first batch is larger, and how long the source may wait for records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FetchLimits {
+    pub(crate) bytes: usize,
+    pub(crate) wait: Duration,
+}
 
 /// A partition, and where it continues.
 pub(crate) type Wanted = (Rc<MirrorPartition>, Position);
@@ -38,9 +43,9 @@ pub(crate) async fn transfer(
     node: NodeId,
     connection: &mut Option<Connection>,
     wanted: &[Wanted],
-    bytes_max: usize,
+    limits: FetchLimits,
 ) {
-    let fetched = fetch(copier, node, connection, wanted, bytes_max).await;
+    let fetched = fetch(copier, node, connection, wanted, limits).await;
     let (steps, throttle_time) = match fetched.and_then(|response| steps(&response, wanted)) {
         Ok(decoded) => decoded,
         Err(error) => {
@@ -83,7 +88,7 @@ async fn fetch(
     node: NodeId,
     connection: &mut Option<Connection>,
     wanted: &[Wanted],
-    bytes_max: usize,
+    limits: FetchLimits,
 ) -> Result<Response, RunError> {
     let connection = match connection {
         Some(connection) => connection,
@@ -97,7 +102,8 @@ async fn fetch(
 
     // With ids, a fetch cannot return the records of a new topic that has the same name.
     connection.requests.fetch_by_topic_id(wanted.iter().all(|(partition, _)| partition.source_topic_id != TopicId(0)));
-    let partition_bytes = (bytes_max / wanted.len()).max(PARTITION_BYTES_MIN).min(bytes_max);
+    let active_count = wanted.iter().filter(|(partition, _)| !partition.is_at_stable_end.get()).count();
+    let partition_bytes = (limits.bytes / active_count.max(1)).max(PARTITION_BYTES_MIN).min(limits.bytes);
     let row = |(partition, position): &Wanted| FetchPartition {
         partition: partition.place.1.0.cast_signed(),
         current_leader_epoch: position.leader.epoch,
@@ -112,9 +118,9 @@ async fn fetch(
     });
 
     let request = FetchRequest {
-        max_wait_ms: WAIT_MS_MAX,
+        max_wait_ms: limits.wait.as_millis() as i32,
         min_bytes: 1,
-        max_bytes: bytes_max as i32,
+        max_bytes: limits.bytes as i32,
         isolation_level: IsolationLevel::ReadCommitted.to_kafka(),
         topics: topics.collect(),
         ..Default::default()
@@ -135,13 +141,19 @@ fn steps(response: &Response, wanted: &[Wanted]) -> Result<(Vec<Result<Step, Str
         }
     }
 
+    // Without a quota, a response only has no records at all if there are none to send.
+    let is_empty = results.values().all(|result| result.records.bytes().unwrap_or_default().is_empty());
+    let is_throttled = fetched.throttle_time_ms > 0;
     let steps = wanted.iter().map(|(partition, position)| {
         let (name, index) = &partition.place;
         let by_id = results.get(&("", partition.source_topic_id, index.0));
         match by_id.or_else(|| results.get(&(name.as_str(), TopicId(0), index.0))) {
+            Some(result) if is_empty && !is_throttled && offset(result.last_stable_offset) > Some(position.next()) => {
+                Err(format!("the source sends no records from offset {}, although it has some", position.next()))
+            }
             Some(result) => step(partition, *position, result),
-            // A quota has emptied the response.
-            None => Ok((None, *position)),
+            None if is_throttled => Ok((None, *position)),
+            None => Err("the source leaves it out of its responses".to_owned()),
         }
     });
     let throttle_time = Duration::from_millis(fetched.throttle_time_ms.try_into().unwrap_or(0));
@@ -170,8 +182,10 @@ fn step(partition: &MirrorPartition, position: Position, result: &FetchPartition
     }
 
     // The log start only follows as far as we have copied, so a gap is always found by a proof, which reports it.
-    let log_start = offset(result.log_start_offset).unwrap_or(Offset::ZERO).min(run.end).max(position.imported_start);
-    if run.end == position.end && log_start == position.imported_start {
+    let source_start = offset(result.log_start_offset).unwrap_or(position.start);
+    partition.compare_starts(position.start, source_start);
+    let log_start = source_start.min(run.end).max(position.start);
+    if run.end == position.end && log_start == position.start {
         return Ok((None, position));
     }
 
@@ -179,8 +193,8 @@ fn step(partition: &MirrorPartition, position: Position, result: &FetchPartition
         topic_id: partition.topic_id,
         partition: partition.place.1,
         previous_end: position.end,
-        log_start: if log_start > position.imported_start { log_start } else { Offset::ZERO },
+        log_start: if log_start > position.start { log_start } else { Offset::ZERO },
         batches: run.bytes.into(),
     };
-    Ok((Some(request), Position { end: run.end, imported_start: log_start, ..position }))
+    Ok((Some(request), Position { end: run.end, start: log_start, ..position }))
 }

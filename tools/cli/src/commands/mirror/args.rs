@@ -97,7 +97,8 @@ pub(crate) struct PromoteArgs {
     /// How long to wait for the source to become idle, after the comparison
     #[arg(long = "wait", value_name = "TIME", default_value = "60s", value_parser = parse_ms)]
     pub(super) wait_ms: u64,
-    /// Only compare the last record of each partition, instead of reading everything from both clusters
+    /// Only compare the last record of each partition, instead of reading everything from both clusters; compacted topics
+    /// are still read
     #[arg(long)]
     pub(super) tail_only: bool,
     #[command(flatten)]

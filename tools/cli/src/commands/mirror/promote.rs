@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use futures_util::FutureExt;
 use ouzel_mirror::{MirrorError, Plan, PromoteOptions, promote, promote_unchecked};
 use ouzel_protocol::units::counted;
@@ -15,6 +15,7 @@ use super::status;
 use crate::connect::{BrokerArgs, connect};
 use crate::output::{print_json, print_line, print_note, warn};
 use crate::printable::printable;
+use crate::shell::shell_word;
 
 /// The most reasons that an error or a plan lists.
 const REASON_COUNT_MAX: usize = 20;
@@ -35,10 +36,10 @@ pub(super) async fn run(args: &PromoteArgs, broker: &BrokerArgs, json: bool) -> 
 
     show_plan(&plan, args.accept_loss, json);
     ensure!(plan.blockers.is_empty(), blocked(&plan.blockers));
-    ensure!(
-        !plan.mirrors.is_empty() || !plan.promoted.is_empty(),
-        "no mirror matches --topic; see `ouzel mirror status`"
-    );
+    let names = plan.mirrors.iter().map(|mirror| &mirror.name).chain(&plan.promoted);
+    if let Some(pattern) = args.selection.unmatched_topics(names).first() {
+        bail!("nothing was promoted: no mirror matches --topic {}; see `ouzel mirror status`", shell_word(pattern));
+    }
     if args.dry_run || plan.mirrors.is_empty() {
         return show_result(&plan, args.dry_run, json);
     }

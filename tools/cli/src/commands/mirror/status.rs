@@ -20,7 +20,10 @@ const SILENCE_MS_MAX: u64 = 120_000;
 pub(super) async fn run(args: &StatusArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
     let mut mirrors = connect(broker).await?.admin().mirrors().await?;
     mirrors.retain(|mirror| args.topics.is_empty() || matches(&args.topics, &mirror.name));
-    ensure!(args.topics.is_empty() || !mirrors.is_empty(), "no mirror matches --topic");
+    for pattern in &args.topics {
+        let is_matched = mirrors.iter().any(|mirror| matches(std::slice::from_ref(pattern), &mirror.name));
+        ensure!(is_matched, "no mirror matches --topic {pattern}");
+    }
     mirrors.sort_by(|one, other| one.name.cmp(&other.name));
     let is_blocked = |mirror: &&MirrorDescription| mirror.report.problems.iter().any(|one| one.kind.blocks_promotion());
     let blocked_count = mirrors.iter().filter(is_blocked).count();
