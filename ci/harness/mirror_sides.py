@@ -161,7 +161,8 @@ class Mirror:
             ends = self.source.ends(topic)
             assert ends, f"the source has no topic {topic}"
             assert eventually(ends, lambda: self.target.ends(topic)) == ends, self.status()
-            assert self.target.log(topic) == self.source.log(topic)
+            # The log start rises just after the records have arrived, which can interrupt one read.
+            assert (self.target.log(topic) or self.target.log(topic)) == self.source.log(topic)
 
     def expect_position(self, group, topic, offset):
         assert eventually(offset, lambda: self.target.position(group, topic)) == offset, self.status()

@@ -202,3 +202,13 @@ def test_a_promoted_topic_that_is_deleted_does_not_come_back_as_a_mirror(mirror,
     expect_in_log(copier, "was deleted after its promotion")
     source.create(name="later")
     assert eventually({"later": "following"}, mirror.states) == {"later": "following"}
+
+
+def test_a_topic_from_an_earlier_promotion_that_is_out_of_date_does_not_count_as_promoted(mirror, source):
+    mirror.copy("orders")
+    mirror.promote("orders", "--accept-loss")
+    assert "already promoted" in mirror.promote("*")
+
+    source.write("orders", "only on the source", partition=1)
+
+    assert "--adopt" in mirror.refusal("*")

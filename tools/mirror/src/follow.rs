@@ -15,15 +15,15 @@ use tokio::net::TcpListener;
 use tokio::time::{sleep, sleep_until};
 
 use crate::adoption::{Adoption, Outcome};
-use crate::catalog::{Bound, offset_of};
+use crate::catalog::Bound;
 use crate::copier::{Copier, Event, MirrorTopic, SchemaCopy, now_ms};
 use crate::error::MirrorError;
 use crate::groups::{GroupSnapshot, report_pause};
-use crate::history::{LogPair, Mismatch};
-use crate::proof::prove_prefix;
+use crate::history::Mismatch;
+use crate::proof::has_source_records;
 use crate::reports::{Reporter, Watermarks};
 use crate::topics::Look;
-use crate::{access, adoption, metrics, records, settings, topics};
+use crate::{access, adoption, metrics, records, topics};
 
 /// How often topics and groups are copied, and how often settings, ACLs and schemas are.
 const ROUND: Duration = Duration::from_secs(5);
@@ -165,25 +165,16 @@ impl TopicRounds<'_> {
                 Ok(()) => drop(self.checked_ends.insert(place.clone(), *end)),
                 Err(Mismatch::Unreadable(_)) => {}
                 Err(Mismatch::Differs(text)) => {
-                    let text = format!("the source has records that partition {} doesn't: {text}", place.1);
+                    let text = format!(
+                        "the source has been written to since the promotion (in partition {}, {text}); stop that \
+                         producer, or run the copier with --adopt if you have switched back",
+                        place.1
+                    );
                     copier.set_problem(&place.0, MirrorProblemKind::SourceGrew, Some(text));
                 }
             }
         }
     }
-}
-
-/// Proves that the source's partition is a prefix of ours.
-async fn has_source_records(copier: &Copier, place: &Place) -> Result<(), Mismatch> {
-    let described = settings::read(&copier.target, std::slice::from_ref(&place.0)).await;
-    let described = described.map_err(|error| error.to_string())?;
-    let is_compacted = described.values().flatten().any(settings::is_compacted);
-
-    let logs = copier.log_pair(place, is_compacted)?;
-    let logs = LogPair { original: logs.copy, copy: logs.original, ..logs };
-    let end = offset_of(&copier.source, place, logs.copy.leader, Bound::StableEnd).await?;
-    let start = offset_of(&copier.target, place, logs.original.leader, Bound::Start).await?;
-    prove_prefix(&logs, start, end).await.map(drop)
 }
 
 async fn follow_groups(copier: &Copier) -> Infallible {

@@ -62,7 +62,8 @@ pub(crate) struct SourceGroup {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Omission {
     /// The group already runs here, which is how consumers move before their producers.
-    HasMoved,
+    HasMembers,
+    HasOwnOffsets,
     /// It reads a partition that has stopped.
     HeldBack,
     Fenced,
@@ -161,7 +162,8 @@ impl GroupSnapshot {
             let omission = if group.offsets.keys().all(is_copied) {
                 match commit_group(&copier.admin, &self.request(name, group)).await {
                     Ok(MirrorGroupOutcome::Copied) => continue,
-                    Ok(MirrorGroupOutcome::HasMembers | MirrorGroupOutcome::HasOwnOffsets) => Omission::HasMoved,
+                    Ok(MirrorGroupOutcome::HasMembers) => Omission::HasMembers,
+                    Ok(MirrorGroupOutcome::HasOwnOffsets) => Omission::HasOwnOffsets,
                     Ok(MirrorGroupOutcome::Fenced) => Omission::Fenced,
                     Err(error) if error.is_retriable() => return Err(error.into()),
                     Err(error) => Omission::Refused(error.to_string()),
@@ -232,7 +234,10 @@ impl SourceGroup {
 impl Omission {
     pub(crate) fn describe(&self, group: &str) -> String {
         match self {
-            Self::HasMoved => format!("group {group} has members or its own offsets here, so it is left alone"),
+            Self::HasMembers => format!("group {group} is not copied while it has members here"),
+            Self::HasOwnOffsets => {
+                format!("group {group} has committed its own offsets here, so it is no longer copied")
+            }
             Self::HeldBack => format!("group {group} is held back, because it reads a partition that has stopped"),
             Self::Fenced => format!("group {group} reads a topic that somebody else is promoting"),
             Self::Refused(reason) => format!("cannot copy group {group}: {reason}"),

@@ -24,6 +24,7 @@ use crate::error::MirrorError;
 use crate::groups::{GroupSnapshot, Omission};
 use crate::history::{Comparison, Mismatch};
 use crate::partition::Stage;
+use crate::proof::has_source_records;
 use crate::topics::Look;
 use crate::{adoption, records, reports, topics};
 
@@ -92,8 +93,16 @@ impl Plan {
         copier.refresh_catalogs().await?;
         let mut plan = Plan::of(topics::mirrors(copier).await?);
         for name in plan.missing_topics(copier) {
-            plan.blockers.push(format!("topic {name} has no mirror here; copy it first, or add --skip-topic {name}"));
+            plan.blockers.push(if copier.target_catalog.borrow().topics.contains_key(&name) {
+                format!(
+                    "topic {name} is not a mirror of this source; check that the source is the right cluster and not \
+                     swapped with this one, or add --skip-topic {name}"
+                )
+            } else {
+                format!("topic {name} has no mirror here; copy it first, or add --skip-topic {name}")
+            });
         }
+        plan.blockers.extend(stale_topics(copier, &plan.promoted).await);
 
         // The promotion finds the other kinds of problem by itself, if they still exist.
         let is_final =
@@ -317,8 +326,11 @@ impl Promotion<'_, '_> {
         let mut blockers = groups.unreadable.clone();
         for (name, omission) in groups.commit(self.copier).await? {
             match omission {
-                Omission::HasMoved => match groups.groups[name].first_behind(self.copier, name).await? {
-                    None => self.copier.warn(omission.describe(name)),
+                Omission::HasMembers | Omission::HasOwnOffsets => match groups.groups[name]
+                    .first_behind(self.copier, name)
+                    .await?
+                {
+                    None => self.copier.note(format!("group {name} is already in use here, and keeps its offsets")),
                     Some((topic, index)) => blockers.push(format!(
                         "group {name} is in use here, but has not reached its offset on the source in topic {topic} \
                          partition {index}; let it catch up, delete the group here, or add --skip-group {name}"
@@ -374,6 +386,28 @@ impl SourceState {
         reasons.extend(self.activity.iter().cloned());
         reasons
     }
+}
+
+/// Describes the promoted topics that are missing records of the source, for example because they are left over from an
+/// earlier switch. Calling those promoted would send the applications to an outdated copy.
+async fn stale_topics(copier: &Copier, promoted: &[String]) -> Vec<String> {
+    let places = Vec::from_iter(copier.source_catalog().places().filter(|(topic, _)| promoted.contains(topic)));
+    let mut proofs =
+        stream::iter(&places).map(async |place| (place, has_source_records(copier, place).await)).buffered(CONCURRENCY);
+
+    let mut stale = BTreeMap::new();
+    while let Some((place @ (topic, index), proof)) = proofs.next().await {
+        let text = match proof {
+            Ok(()) => continue,
+            Err(Mismatch::Differs(text)) => format!(
+                "topic {topic} was promoted earlier, but the source has records that it doesn't (in partition {index}, \
+                 {text}); make it a mirror again with `ouzel mirror run --adopt`, or add --skip-topic {topic}"
+            ),
+            Err(unreadable) => describe(place, &unreadable),
+        };
+        stale.entry(topic).or_insert(text);
+    }
+    stale.into_values().collect()
 }
 
 fn describe((topic, index): &Place, mismatch: &Mismatch) -> String {

@@ -2,6 +2,7 @@
 //! every failure, and whenever the source has a new leader, because any of these may hide a truncation.
 
 use bytes::Bytes;
+use ouzel_migration::topics::Place;
 use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{ImportRequest, MirrorProblemKind};
@@ -10,7 +11,7 @@ use crate::catalog::{Bound, offset_of};
 use crate::copier::Copier;
 use crate::history::{Comparison, LogPair, Mismatch};
 use crate::partition::{MirrorPartition, Position, Stage};
-use crate::reports;
+use crate::{reports, settings};
 
 /// Proves a partition's history, and moves it to the stage that follows from that.
 pub(crate) async fn prove(copier: &Copier, partition: &MirrorPartition) {
@@ -76,6 +77,19 @@ pub(crate) async fn prove_prefix(logs: &LogPair<'_>, start: Offset, end: Offset)
         return Err(Mismatch::Unreadable(format!("{name} has an open transaction before offset {end}")));
     }
     logs.prove_tail(start, end).await
+}
+
+/// Proves that the source's partition is a prefix of ours.
+pub(crate) async fn has_source_records(copier: &Copier, place: &Place) -> Result<(), Mismatch> {
+    let described = settings::read(&copier.target, std::slice::from_ref(&place.0)).await;
+    let described = described.map_err(|error| error.to_string())?;
+    let is_compacted = described.values().flatten().any(settings::is_compacted);
+
+    let logs = copier.log_pair(place, is_compacted)?;
+    let logs = LogPair { original: logs.copy, copy: logs.original, ..logs };
+    let end = offset_of(&copier.source, place, logs.copy.leader, Bound::StableEnd).await?;
+    let start = offset_of(&copier.target, place, logs.original.leader, Bound::Start).await?;
+    prove_prefix(&logs, start, end).await.map(drop)
 }
 
 /// Returns the durable end of a mirror, which an import without batches reports.

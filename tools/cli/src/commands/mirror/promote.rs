@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use futures_util::FutureExt;
 use ouzel_mirror::{MirrorError, Plan, PromoteOptions, promote, promote_unchecked};
+use ouzel_protocol::native::{MirrorDescription, MirrorProblemKind};
 use ouzel_protocol::units::counted;
 use serde_json::json;
 
@@ -86,6 +87,15 @@ fn show_plan(plan: &Plan, accepts_loss: bool, json: bool) {
              producers from still writing to the source"
         );
         warn(&warning, json);
+        let has_group_problem = |mirror: &MirrorDescription| {
+            mirror.report.synced_ms == 0
+                || mirror.report.problems.iter().any(|one| one.kind == MirrorProblemKind::Group)
+        };
+        if plan.mirrors.iter().any(has_group_problem) {
+            let warning = "some groups may have no offsets here, and by default their consumers then skip every record \
+                           that is already in a topic; check them with `ouzel group describe` before you start them";
+            warn(warning, json);
+        }
     }
 }
 

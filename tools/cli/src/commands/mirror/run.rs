@@ -26,7 +26,14 @@ pub(super) async fn run(args: &RunArgs, broker: &BrokerArgs, json: bool) -> Resu
         ouzel_protocol::mutation::select_for_process(mutation);
     }
 
-    let copier = connect_copier(&args.source, &args.selection, broker, "check its address", json).await?;
+    let copier = connect_copier(
+        &args.source,
+        &args.selection,
+        broker,
+        "to use a profile's address, pass --source-profile",
+        json,
+    )
+    .await?;
     let mut signals = Signals::new()?;
     let schemas = Schemas::new(&args.schemas, broker)?;
     let copy_schemas = schemas.as_ref().map(|schemas| move || schemas.copy().boxed_local());
@@ -88,7 +95,7 @@ pub(super) async fn connect_copier(
 fn describe(Progress { topics, lag, is_caught_up, bytes_per_second, time_left }: Progress) -> String {
     let mirrors = counted(topics, "mirror");
     if topics == 0 {
-        return "no mirrors; waiting for topics to copy".to_owned();
+        return "no mirrors, because the source has no topic that is left to copy; waiting for new ones".to_owned();
     }
     if is_caught_up {
         return format!("{mirrors} caught up; following the source");
@@ -99,8 +106,8 @@ fn describe(Progress { topics, lag, is_caught_up, bytes_per_second, time_left }:
 
     let estimate = time_left.map(|left| format!(", about {} left", human_age(left.as_millis() as u64)));
     format!(
-        "{mirrors}, {} offsets behind, {}/s{}",
-        grouped(lag),
+        "{mirrors}, {} behind, {}/s{}",
+        counted(grouped(lag), "offset"),
         human_bytes(bytes_per_second),
         estimate.unwrap_or_default()
     )
