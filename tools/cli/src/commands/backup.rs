@@ -2,7 +2,7 @@
 //! commands use the bucket directly, so they work when no node is left. Runs on the CLI's main thread.
 
 pub(crate) mod args;
-mod create;
+pub(super) mod create;
 mod delete;
 mod list;
 pub(crate) mod restore_cluster;

@@ -3,6 +3,7 @@
 
 pub(crate) mod args;
 mod child;
+mod demo;
 pub(crate) mod lag;
 pub(crate) mod log_level;
 pub(crate) mod maintenance;

@@ -2,7 +2,7 @@
 //! dead-letter topic `dlq.NAME`. Apart from `create`, the commands also work on share groups that were set up by hand.
 
 pub(crate) mod args;
-mod create;
+pub(super) mod create;
 mod delete;
 mod delivery;
 mod describe;

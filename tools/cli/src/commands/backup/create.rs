@@ -13,7 +13,7 @@ use crate::output::{print_json, print_line, print_note};
 use crate::progress::Progress;
 use crate::units::rfc_3339;
 
-const PATH: &str = "/api/v1/backups";
+pub(crate) const PATH: &str = "/api/v1/backups";
 
 pub(super) async fn run(args: &CreateArgs, json: bool) -> Result<()> {
     let begun = Instant::now();

@@ -49,8 +49,9 @@ pub(crate) enum ClusterCommand {
     /// Run a small cluster on this host to try out replication and failover
     ///
     /// Each node is a separate process, so you can kill one and watch the others take over. Press Ctrl-C to stop the
-    /// cluster.
-    #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --secure\n  \
+    /// cluster. Add --demo to see it at work, with traffic, consumer groups, a queue and backups.
+    #[command(after_help = "Examples:\n  ouzel cluster try --demo\n  ouzel cluster try --secure\n  \
+                            ouzel cluster try --set log.retention.ms=1h\n  \
                             ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
     Try(TryArgs),
     /// Check that replicas contain the same records
@@ -331,6 +332,9 @@ pub(crate) struct BalanceArgs {
 /// `ouzel cluster try`.
 #[derive(Debug, Args)]
 pub(crate) struct TryArgs {
+    /// Run a small shop on the cluster, with JSON and Avro topics, consumer groups, a queue and backups
+    #[arg(long)]
+    pub(crate) demo: bool,
     /// Number of nodes; each runs as a separate process with one shard
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=9))]
     pub(crate) nodes: u32,
@@ -343,4 +347,7 @@ pub(crate) struct TryArgs {
     /// Require TLS and authentication; the cluster stays secure if you resume it later
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Pass a setting to every node, as with `ouzel serve --set` (can be repeated)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub(crate) set: Vec<(String, String)>,
 }

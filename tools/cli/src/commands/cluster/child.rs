@@ -1,6 +1,7 @@
 //! One node of `ouzel cluster try`: its ports, its files and its process. Must run on the CLI's main thread, because
 //! the kernel kills a node when the thread that started it ends.
 
+use std::ffi::OsString;
 use std::fs;
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,15 +10,22 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, FromArgMatches};
 use ouzel_runtime::private;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
+
+use crate::config::EffectiveSettings;
+use crate::config::args::SettingArgs;
 
 /// The ports to choose from. The kernel gives none of them to a client, so they stay free while a node is down.
 const PORTS: std::ops::Range<u16> = 19_090..20_000;
 const PORTS_PER_NODE: u16 = 10;
 const SMALL: [&str; 6] = ["--shards", "1", "--set", "journal.bytes.max=64MiB", "--set", "memory.bytes.max=256MiB"];
+/// The settings that a node gets as flags, which would silently override `--set`.
+const FIXED_KEYS: [&str; 10] =
+    ["data_dir", "node.id", "join", "shards", "kafka", "native", "admin", "peer", "http", "token.file"];
 /// Time for a clean stop, after which a node is killed.
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
@@ -38,6 +46,8 @@ pub(super) struct ChildNode {
     /// The data directory. The log and the note of the first port are beside it.
     path: PathBuf,
     token_file: Option<PathBuf>,
+    /// Further settings, of which the last one with a key applies.
+    settings: Vec<(String, String)>,
     first_port: u16,
     /// Occupies the first port, so that another trial takes other ports.
     _claim: TcpListener,
@@ -52,8 +62,24 @@ impl ChildNode {
         directory.join(format!("node-{id}.port")).exists()
     }
 
+    /// Checks each of the user's settings on its own, as `ouzel serve` would.
+    pub(super) fn check_settings(settings: &[(String, String)]) -> Result<()> {
+        for (key, _) in settings {
+            ensure!(
+                !FIXED_KEYS.contains(&key.as_str()),
+                "`ouzel cluster try` chooses `{key}` for each node; to set it yourself, use `ouzel serve`"
+            );
+        }
+        EffectiveSettings::load(&SettingArgs { set: settings.to_vec(), ..SettingArgs::default() }, []).map(drop)
+    }
+
     /// Chooses the ports of a node. An existing node keeps its ports, because the others look for it there.
-    pub(super) fn new(directory: &Path, id: u32, token_file: Option<PathBuf>) -> Result<Self> {
+    pub(super) fn new(
+        directory: &Path,
+        id: u32,
+        token_file: Option<PathBuf>,
+        settings: Vec<(String, String)>,
+    ) -> Result<Self> {
         let path = directory.join(format!("node-{id}"));
         let note = path.with_extension("port");
         let noted = fs::read_to_string(&note).ok().and_then(|text| text.trim().parse().ok());
@@ -74,7 +100,7 @@ impl ChildNode {
         let file = private::file_options().create(true).truncate(true).write(true).open(&note);
         file.and_then(|mut file| writeln!(file, "{first_port}"))
             .with_context(|| format!("cannot write {}", note.display()))?;
-        Ok(Self { id, path, token_file, first_port, _claim: claim, process: None, ended: None })
+        Ok(Self { id, path, token_file, settings, first_port, _claim: claim, process: None, ended: None })
     }
 
     pub(super) fn address(&self, port: Port) -> String {
@@ -83,6 +109,14 @@ impl ChildNode {
 
     pub(super) fn pid(&self) -> Option<u32> {
         self.process.as_ref()?.id()
+    }
+
+    /// Checks that the node's settings fit together, so that a mistake is reported before any node starts.
+    pub(super) fn check_config(&self, join: &str) -> Result<()> {
+        let parser = SettingArgs::augment_args(clap::Command::new("serve").no_binary_name(true));
+        let args = SettingArgs::from_arg_matches(&parser.try_get_matches_from(self.flags(join))?)?;
+        // The node does not inherit OUZEL_CONFIG.
+        EffectiveSettings::load(&SettingArgs { config: None, ..args }, [])?.broker_config().map(drop)
     }
 
     /// Starts the node, at once or `pause` after it was killed. Fails if the node has failed by itself.
@@ -115,9 +149,10 @@ impl ChildNode {
         }
     }
 
-    fn spawn(&self, join: &str) -> std::io::Result<Child> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["serve", "--node-id", &self.id.to_string(), "--data-dir"]).arg(&self.path).args(SMALL);
+    /// Returns the flags of `ouzel serve` that configure this node.
+    fn flags(&self, join: &str) -> Vec<OsString> {
+        let mut flags = vec!["--data-dir".into(), self.path.clone().into()];
+        flags.extend(["--node-id", &self.id.to_string(), "--join", join].into_iter().chain(SMALL).map(OsString::from));
         let listeners = [
             ("--kafka", Port::Kafka),
             ("--native", Port::Native),
@@ -126,15 +161,21 @@ impl ChildNode {
             ("--http", Port::Http),
         ];
         for (flag, port) in listeners {
-            command.arg(flag).arg(self.address(port));
+            flags.extend([flag.into(), self.address(port).into()]);
         }
+        if let Some(path) = &self.token_file {
+            flags.extend(["--token-file".into(), path.into()]);
+        }
+        flags.extend(self.settings.iter().map(|(key, value)| format!("--set={key}={value}").into()));
+        flags
+    }
+
+    fn spawn(&self, join: &str) -> std::io::Result<Child> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg("serve").args(self.flags(join)).args(["--die-with", &std::process::id().to_string()]);
         // These variables are meant for another broker, or for clients.
         for (name, _) in std::env::vars_os().filter(|(name, _)| crate::config::is_variable_of_kafka(name)) {
             command.env_remove(name);
-        }
-        command.args(["--join", join, "--die-with", &std::process::id().to_string()]);
-        if let Some(path) = &self.token_file {
-            command.arg("--token-file").arg(path);
         }
         // Settings in the environment are meant for a real broker.
         for (name, _) in std::env::vars_os() {

@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::args::TryArgs;
 use super::child::{ChildNode, Port};
+use super::demo::{self, Shop};
 use super::replication::{metadata_leader, state_of};
 use crate::commands::profile::export;
 use crate::connect::{block_on, connect_to, parse};
@@ -39,12 +40,15 @@ const TOPIC_COUNT_MAX: usize = 5;
 /// Most partitions of one topic that are named in a row. More are only counted.
 const NAMED_COUNT_MAX: usize = 8;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The demo may run for hours, and asking takes more CPU than its traffic does.
+const DEMO_LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time after which another node is asked, because this one may be frozen. A node itself waits less for a frozen one.
 const RESPONSE_WAIT: Duration = Duration::from_secs(2);
 const START_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs a cluster until a signal ends it, or until a node fails by itself.
 pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
+    ChildNode::check_settings(&args.set)?;
     let temporary;
     let directory = if let Some(given) = &args.data_dir {
         check_directory(given)?;
@@ -58,9 +62,12 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let token_file = token_file(directory, args.secure)?;
     let security = LoginArgs::of_token(token_file.clone()).security()?;
     let ids = (0..).take_while(|id| *id < args.nodes || ChildNode::exists(directory, *id));
-    let nodes = ids.map(|id| ChildNode::new(directory, id, token_file.clone())).collect::<Result<Vec<_>>>()?;
+    let settings = [demo::node_settings(directory, args.demo)?, args.set.clone()].concat();
+    let nodes = ids.map(|id| ChildNode::new(directory, id, token_file.clone(), settings.clone()));
+    let nodes = nodes.collect::<Result<Vec<_>>>()?;
     let ports = nodes.iter().map(|node| Http::new(&node.address(Port::Admin)).with_security(&security)).collect();
-    let mut trial = LocalCluster { args, directory, token_file, nodes, ports };
+    let mut trial = LocalCluster { args, directory, token_file, nodes, ports, shop: None };
+    trial.nodes[0].check_config(&trial.addresses(Port::Peer))?;
     block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
@@ -71,6 +78,9 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
             _ = terminate.recv() => Ok(()),
             _ = hangup.recv() => Ok(()),
         };
+        if let Some(shop) = trial.shop.take() {
+            shop.close().await;
+        }
         ChildNode::stop_all(&mut trial.nodes).await;
         outcome
     })
@@ -98,6 +108,7 @@ struct LocalCluster<'a> {
     nodes: Vec<ChildNode>,
     /// The admin ports. The first one is asked, until it does not respond.
     ports: Vec<Http>,
+    shop: Option<Shop>,
 }
 
 /// The printed state of the cluster.
@@ -134,11 +145,22 @@ impl LocalCluster<'_> {
             ))?;
         }
         self.until_whole().await?;
-        self.create_topic().await?;
+        if self.args.demo {
+            let (brokers, ports) = (self.addresses(Port::Native), self.addresses(Port::Admin));
+            let security = LoginArgs::of_token(self.token_file.clone()).security()?;
+            self.shop = Some(Box::pin(Shop::open(self.args, &brokers, &ports, &security)).await?);
+        } else {
+            self.create_topic().await?;
+        }
         self.until_whole().await?;
         if let Some(token_file) = &self.token_file {
             self.write_kcat_settings(token_file).await?;
         }
+        if self.args.demo && !json { self.print_news().await } else { self.print_reports(json).await }
+    }
+
+    /// Prints the state of the cluster, and again whenever it changes.
+    async fn print_reports(&mut self, json: bool) -> Result<()> {
         let begun = Instant::now();
         let mut shown = None;
         loop {
@@ -151,8 +173,51 @@ impl LocalCluster<'_> {
                 }
                 shown = Some(report);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(if self.args.demo { DEMO_LOOK_EVERY } else { LOOK_EVERY }).await;
         }
+    }
+
+    /// Prints the demo's hints, and then only a line per failover and recovery, so that the hints stay on the screen.
+    async fn print_news(&mut self) -> Result<()> {
+        print_line(&self.demo_hints())?;
+        let mut shown = self.recovery_news();
+        loop {
+            self.keep_running()?;
+            if let Some(news) = self.news().await.filter(|news| *news != shown) {
+                print_line(&news)?;
+                shown = news;
+            }
+            sleep(DEMO_LOOK_EVERY).await;
+        }
+    }
+
+    /// Describes the cluster if it is healthy or has killed nodes, but not in the states between those.
+    async fn news(&mut self) -> Option<String> {
+        let down: Vec<u32> = self.nodes.iter().filter(|node| node.pid().is_none()).map(|node| node.id).collect();
+        let subject =
+            if down.len() == 1 { format!("Node {} is", down[0]) } else { format!("Nodes {} are", listed(&down)) };
+        if 2 * down.len() >= self.nodes.len() {
+            return Some(format!("{subject} down, so the shop has to wait until a majority is back."));
+        }
+        let Some(ClusterStatus { health, .. }) = replication(&mut self.ports[0]).await else {
+            self.ports.rotate_left(1);
+            return None;
+        };
+        if down.is_empty() {
+            return health.is_healthy.then(|| self.recovery_news());
+        }
+        let has_failed_over = !health.is_healthy && health.topics.leaderless.is_empty();
+        let seconds = self.args.restart_seconds;
+        has_failed_over.then(|| format!("{subject} down for {seconds} s, and the others have taken over."))
+    }
+
+    fn recovery_news(&self) -> String {
+        format!("All nodes are up and in sync. To do it again: kill -9 {}", self.pid_to_kill())
+    }
+
+    /// Returns the process of node 1, because the links lead to node 0.
+    fn pid_to_kill(&self) -> String {
+        self.nodes[1].pid().map_or_else(|| "PID".to_owned(), |pid| pid.to_string())
     }
 
     /// Waits until every node sees the whole cluster.
@@ -251,10 +316,10 @@ impl LocalCluster<'_> {
         self.nodes.iter().map(|node| format!("{scheme}://{}", node.address(port))).collect()
     }
 
-    fn hints(&self, Report { kafka, native, schema_registry, nodes, .. }: &Report) -> String {
+    fn hints(&self, Report { kafka, native, schema_registry, .. }: &Report) -> String {
         let console = self.urls(Port::Admin).swap_remove(0);
         let seconds = self.args.restart_seconds;
-        let kill = nodes[1].pid.map_or_else(|| "PID".to_owned(), |pid| pid.to_string());
+        let kill = self.pid_to_kill();
         let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
         let (mut kcat, mut login, mut more) = (String::new(), String::new(), String::new());
         if let Some(token) = &self.token_file {
@@ -287,7 +352,39 @@ Kill node 1 with `kill -9 {kill}`. It starts again after {seconds} s and catches
 The console is at {console}/#/cluster
 The schema registry is at {schema_registry}
 Those URLs also accept records, in a POST to /topics/{TOPIC}/record
+For a cluster with traffic, consumer groups, a queue and backups, add --demo.
 Ctrl-C stops the nodes and {data} their data."
+        )
+    }
+
+    /// Returns the things to try. Each command names this cluster, so that pasting it cannot delete a real topic.
+    fn demo_hints(&self) -> String {
+        let console = self.urls(Port::Admin).swap_remove(0);
+        let (ouzel, topic, kill) = (program(), demo::ORDERS.topic, self.pid_to_kill());
+        let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
+        let kafka = self.nodes[0].address(Port::Kafka);
+        let (mut flags, mut login) = (format!("-b {kafka}"), String::new());
+        if let Some(token) = &self.token_file {
+            flags += &format!(" --token-file {}", shell_word(&token.to_string_lossy()));
+            let settings = shell_word(&token.with_file_name(KCAT_FILE).to_string_lossy());
+            login = format!("\nAccept its certificate, and log in as admin with the password in {settings}");
+        }
+        format!(
+            "
+A small shop is now running on the cluster. Watch it at {console}/#/overview{login}
+
+1. Find a record. Open {console}/#/topics/{topic} and search for
+     customer.city = Osaka
+
+2. Kill a node from another shell, and watch the others take over:
+     kill -9 {kill}
+
+3. Delete a topic, and get it back from the last backup:
+     {ouzel} topic delete {topic} --yes {flags}
+     {ouzel} backup restore --topic {topic} {flags}
+
+Kafka clients can connect to {kafka}. Ctrl-C stops the nodes and {data} their data.
+"
         )
     }
 }
@@ -323,6 +420,15 @@ impl Report {
             vec![node.id.to_string(), listed(node.pid.as_slice()), node.state.clone(), leads]
         });
         format!("{}\n{}", self.summary, table(&["node", "pid", "state", "leads"], &[0, 1], rows))
+    }
+}
+
+/// Returns how to run this program from another shell, which may be in another directory.
+fn program() -> String {
+    let is_on_path = std::env::args_os().next().is_some_and(|name| name == "ouzel");
+    match std::env::current_exe() {
+        Ok(path) if !is_on_path => shell_word(&path.to_string_lossy()),
+        _ => "ouzel".to_owned(),
     }
 }
 

@@ -100,7 +100,7 @@ pub(crate) enum QueueCommand {
 }
 
 /// `ouzel queue create`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct QueueCreateArgs {
     /// Name of the queue, which producers use as the topic, and workers as both the topic and the group id
     #[arg(value_name = "NAME")]

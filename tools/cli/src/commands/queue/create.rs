@@ -30,36 +30,27 @@ const DEAD_LETTER_BYTES_MAX: &str = "4194304";
 const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 const UNLIMITED: &str = "-1";
 
+/// A queue that `create` has set up.
+pub(crate) struct CreatedQueue {
+    is_new: bool,
+    /// The dead-letter topic.
+    pub(crate) letters: Option<String>,
+    retention_ms: String,
+    warnings: Vec<String>,
+}
+
 pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
     let queue = &args.queue;
-    let letters = dead_letter_topic(queue);
-    for name in [queue, &letters] {
+    for name in [queue, &dead_letter_topic(queue)] {
         check_topic_name(name).with_context(|| format!("invalid name `{name}`"))?;
     }
     ensure!(!is_internal(queue), "{queue} is an internal topic, so a queue cannot have that name");
 
     let admin = connect(broker).await?.admin();
-    let is_new = find_group(&admin, queue).await?.is_none();
-    ensure!(
-        is_new || !reads_other_topics(&admin, queue).await?,
-        "share group {queue} already exists and reads other topics; choose another name, or see `ouzel queue describe \
-         {queue}`"
-    );
-
-    let letters = configure_group(&admin, args, letters).await?;
-    if !letters.is_empty() {
-        create_dead_letter_topic(&admin, args, &letters).await?;
-    }
-    let mut retention = args.retention.unwrap_or(RETENTION_MS_DEFAULT).to_string();
-    let topic = new_topic(args, queue, &retention).partitions(args.partitions.unwrap_or(PARTITION_COUNT_DEFAULT));
-    if let Some(existing) = create_topic(&admin, topic).await? {
-        differences(args, &existing, &retention).iter().for_each(|warning| warn(warning, json));
-        retention = retention_of(&existing).to_owned();
-    }
-    admin.start_queue(queue, queue).await?;
+    let CreatedQueue { is_new, letters, retention_ms, warnings } = create(&admin, args).await?;
+    warnings.iter().for_each(|warning| warn(warning, json));
 
     let partitions = admin.partition_count(queue).await?;
-    let letters = Some(letters).filter(|name| !name.is_empty());
     if json {
         let created =
             json!({ "queue": queue, "created": is_new, "partitions": partitions, "dead_letter_topic": letters });
@@ -69,7 +60,32 @@ pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool)
         if is_new { format!("created queue {queue}") } else { format!("updated queue {queue}, which already exists") };
     let letters = letters.map_or_else(|| "no dead-letter topic".to_owned(), |name| format!("dead letters in {name}"));
     print_line(&format!("{done} with {} and {letters}", counted(partitions, "partition")))?;
-    print_durations(args, &retention)
+    print_durations(args, &retention_ms)
+}
+
+/// Creates the missing parts of a queue, and prints nothing.
+pub(crate) async fn create(admin: &Admin, args: &QueueCreateArgs) -> Result<CreatedQueue> {
+    let queue = &args.queue;
+    let is_new = find_group(admin, queue).await?.is_none();
+    ensure!(
+        is_new || !reads_other_topics(admin, queue).await?,
+        "share group {queue} already exists and reads other topics; choose another name, or see `ouzel queue describe \
+         {queue}`"
+    );
+
+    let letters = configure_group(admin, args, dead_letter_topic(queue)).await?;
+    if !letters.is_empty() {
+        create_dead_letter_topic(admin, args, &letters).await?;
+    }
+    let mut retention_ms = args.retention.unwrap_or(RETENTION_MS_DEFAULT).to_string();
+    let mut warnings = Vec::new();
+    let topic = new_topic(args, queue, &retention_ms).partitions(args.partitions.unwrap_or(PARTITION_COUNT_DEFAULT));
+    if let Some(existing) = create_topic(admin, topic).await? {
+        warnings = differences(args, &existing, &retention_ms);
+        retention_ms = retention_of(&existing).to_owned();
+    }
+    admin.start_queue(queue, queue).await?;
+    Ok(CreatedQueue { is_new, letters: Some(letters).filter(|name| !name.is_empty()), retention_ms, warnings })
 }
 
 /// Prints the queue's retention and the durations in the flags, so that a forgotten unit is noticed.
