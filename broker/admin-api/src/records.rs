@@ -19,7 +19,7 @@ pub struct Records {
     pub records: Vec<RecordRow>,
 }
 
-/// A record, or a whole batch that cannot be decoded.
+/// A record, or the reason why a batch cannot be decoded or why a filter cannot check a record.
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum RecordRow {
@@ -30,6 +30,9 @@ pub enum RecordRow {
         value: Option<Field>,
         headers: Vec<Header>,
         headers_left_out: usize,
+        /// The JSON Pointers of up to 32 fields of the value that satisfied the `filter`. Absent without a filter.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        matches: Option<Vec<String>>,
     },
     Unreadable {
         offset: u64,

@@ -71,6 +71,13 @@ pub(crate) const ADMIN_RECORD_HEADER_COUNT_MAX: usize = 256;
 pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Decompressed bytes after which no further batch is opened for a response.
 pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Length of a filter on the fields of records, and its conditions.
+pub(crate) const FILTER_BYTES_MAX: usize = 1024;
+pub(crate) const FILTER_CONDITION_COUNT_MAX: usize = 16;
+/// Levels of objects and arrays through which a filter follows a path. The rest of a value can have any depth.
+pub(crate) const FILTER_DEPTH_MAX: usize = 64;
+/// Matching fields that the response lists for one record.
+pub(crate) const FILTER_MATCH_COUNT_MAX: usize = 32;
 /// Sessions of the console, and passwords and bearer tokens that need no new check.
 pub(crate) const LOGIN_COUNT_MAX: usize = 1024;
 /// Time after which a session of the console ends, in seconds.
@@ -93,8 +100,15 @@ pub(crate) const TRANSACTION_REQUEST_COUNT_MAX: usize = 16;
 pub(crate) const ACL_CHANGE_COUNT_MAX: usize = 100;
 
 // A whole record fits into a response: no byte becomes more than two characters, and the JSON around a header has less
-// than 128.
-const _: () = assert!(2 * ADMIN_RECORD_BYTES_MAX + 128 * ADMIN_RECORD_HEADER_COUNT_MAX < ADMIN_RESPONSE_BYTES_MAX);
+// than 128. A pointer to a match consists of names from the filter, and at most one index of ten digits for each level.
+const _: () = assert!(
+    2 * ADMIN_RECORD_BYTES_MAX
+        + 128 * ADMIN_RECORD_HEADER_COUNT_MAX
+        + FILTER_MATCH_COUNT_MAX * (2 * FILTER_BYTES_MAX + 12 * FILTER_DEPTH_MAX)
+        < ADMIN_RESPONSE_BYTES_MAX
+);
+// Every condition of a filter can have a match listed.
+const _: () = assert!(FILTER_CONDITION_COUNT_MAX <= FILTER_MATCH_COUNT_MAX);
 // The largest request fits into a budget, with a key and headers from the head of the request.
 const _: () = assert!(
     (HTTP_BODY_BYTES_MAX + ADMIN_HEADER_BYTES_MAX + HTTP_RECORD_COUNT_MAX * HTTP_RECORD_OVERHEAD_BYTES) as u64

@@ -3,10 +3,17 @@
 //! size of its batches. A search is a series of such responses: the browser continues at `next_offset` and merges the
 //! partitions.
 
+mod decimal;
+mod filter;
 mod from_leader;
+mod json;
+mod pacer;
 mod query;
 mod row;
 mod schemas;
+mod search;
+#[cfg(test)]
+mod testing;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -33,18 +40,18 @@ use super::gate::HttpClient;
 use super::remote::RemoteClient;
 use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes, read_failure};
 use crate::limits;
-use query::{Filter, Query};
+use filter::Outcome;
+use pacer::Pacer;
+use query::{Query, Selection};
 use schemas::RecordDecoder;
 
 /// The time after which a scan that skips or decodes records responds with the rows that it has.
 const SCAN_TIME_MAX: Duration = Duration::from_secs(1);
-/// The time after which a scan lets the other requests of the admin thread run.
-const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// The rows of one response, and the counts that its limits apply to.
 struct RecordPage<'a> {
     isolation: IsolationLevel,
-    filter: Filter,
+    selection: Selection,
     decoder: Option<RecordDecoder<'a>>,
     limit: usize,
     record_bytes: usize,
@@ -59,7 +66,7 @@ struct RecordPage<'a> {
     scanned: u64,
     scanned_ms: Option<[i64; 2]>,
     began: Instant,
-    turn_began: Instant,
+    pacer: Pacer,
     decompressor: Box<Decompressor>,
 }
 
@@ -155,11 +162,10 @@ fn refused(location: &str, error: ErrorCode) -> HttpError {
 }
 
 impl<'a> RecordPage<'a> {
-    fn new(Query { limit, record_bytes, isolation, filter, .. }: Query, decoder: Option<RecordDecoder<'a>>) -> Self {
-        let began = Instant::now();
+    fn new(Query { limit, record_bytes, isolation, selection, .. }: Query, decoder: Option<RecordDecoder<'a>>) -> Self {
         Self {
             isolation,
-            filter,
+            selection,
             decoder,
             limit,
             record_bytes,
@@ -170,17 +176,18 @@ impl<'a> RecordPage<'a> {
             next: Offset::ZERO,
             scanned: 0,
             scanned_ms: None,
-            began,
-            turn_began: began,
+            began: Instant::now(),
+            pacer: Pacer::new(),
             decompressor: Box::default(),
         }
     }
 
     /// Returns whether the scan examines no further record. It examines at least one before its time ends.
     fn is_done(&self) -> bool {
-        let is_costly = self.decoder.is_some() || self.scanned > self.rows.len() as u64;
+        let is_costly =
+            self.decoder.is_some() || self.selection.filter.is_some() || self.scanned > self.rows.len() as u64;
         self.rows.len() >= self.limit
-            || self.filter.end.is_some_and(|end| self.next >= end)
+            || self.selection.end.is_some_and(|end| self.next >= end)
             || is_costly && self.scanned > 0 && self.began.elapsed() > SCAN_TIME_MAX
     }
 
@@ -240,7 +247,7 @@ impl<'a> RecordPage<'a> {
         let decoded = DecodedBatch::decode_checked(header, &unpacked, &DecodeLimits::default())?;
         for record in decoded.records() {
             let record = record?;
-            self.pace().await;
+            self.pacer.pace().await;
             self.opened_bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             if record.offset < self.next {
                 continue;
@@ -270,35 +277,53 @@ impl<'a> RecordPage<'a> {
         self.decompressor.begin(codec, opening.cap(payload.bytes.len()));
         while let Some(piece) = self.decompressor.next_piece(payload.bytes)? {
             unpacked.extend_from_slice(piece);
-            self.pace().await;
+            self.pacer.pace().await;
         }
         Ok((payload.complete(Codec::None, &mut unpacked), unpacked.into()))
     }
 
-    /// Lets other requests run if the turn is over.
-    async fn pace(&mut self) {
-        if self.turn_began.elapsed() > TURN_TIME_MAX {
-            tokio::task::yield_now().await;
-            self.turn_began = Instant::now();
-        }
-    }
-
-    /// Adds a record if it passes the filter. Returns false if the response has no room for it.
+    /// Adds a record if the query selects it. Returns false if the response has no room for it.
     async fn examine(&mut self, record: &Record<'_>) -> bool {
-        if !self.filter.covers(record.timestamp) {
+        if !self.selection.covers(record.timestamp) {
             return true;
         }
         let decoded = match &mut self.decoder {
             Some(decoder) => [decoder.decode("key", record.key).await, decoder.decode("value", record.value).await],
             None => [None, None],
         };
-        let is_found = decoded.iter().zip([record.key, record.value]).any(|(decoded, bytes)| match decoded {
-            Some(DecodedPayload { json: Ok((_, text)), .. }) => self.filter.finds(text.as_bytes()),
-            _ => self.filter.finds(bytes.unwrap_or_default()),
-        });
-        let is_found =
-            is_found || record.headers.clone().any(|header| self.filter.finds_header(header.key, header.value));
-        !is_found || self.push(row::of(record, &decoded, self.record_bytes))
+        let key = content(record.key, decoded[0].as_ref());
+        let value = content(record.value, decoded[1].as_ref());
+        if !self.passes_search(key, value, record).await {
+            return true;
+        }
+        let Some(filter) = &self.selection.filter else {
+            return self.push(row::of(record, &decoded, self.record_bytes, None));
+        };
+
+        // A record that we can't check might be the one that the user is looking for, so it gets a row that says why.
+        let row = match (filter.apply(value, &mut self.pacer).await, &decoded[1]) {
+            (Outcome::Match(pointers), _) => row::of(record, &decoded, self.record_bytes, Some(pointers)),
+            (Outcome::NotJson, Some(DecodedPayload { json: Err(why), .. })) => row::unchecked(record, why),
+            (Outcome::TooDeep, _) => {
+                row::unchecked(record, &format!("it is nested more than {} levels deep", limits::FILTER_DEPTH_MAX))
+            }
+            (Outcome::Mismatch | Outcome::NotJson, _) => return true,
+        };
+        self.push(row)
+    }
+
+    /// Returns whether the key, the value or a header contains the text that the query searches for, if there is one.
+    async fn passes_search(&mut self, key: &[u8], value: &[u8], record: &Record<'_>) -> bool {
+        let Some(search) = &self.selection.search else { return true };
+        if search.finds(value, &mut self.pacer).await || search.finds(key, &mut self.pacer).await {
+            return true;
+        }
+        for header in record.headers.clone() {
+            if search.finds_header(header.key, header.value, &mut self.pacer).await {
+                return true;
+            }
+        }
+        false
     }
 
     /// Adds a row. Returns false if the response has no room for it. The first row always fits.
@@ -311,5 +336,13 @@ impl<'a> RecordPage<'a> {
         self.row_bytes += bytes;
         self.rows.push(row);
         true
+    }
+}
+
+/// Returns what searches and filters see of a key or a value: the JSON that its schema gives, or else its bytes.
+fn content<'a>(bytes: Option<&'a [u8]>, decoded: Option<&'a DecodedPayload>) -> &'a [u8] {
+    match decoded {
+        Some(DecodedPayload { json: Ok((_, text)), .. }) => text.as_bytes(),
+        _ => bytes.unwrap_or_default(),
     }
 }

@@ -1,5 +1,5 @@
-//! The query of a request for records: their range, a filter, their number, and the shown bytes of each. Refuses
-//! unknown parameters and values instead of ignoring them.
+//! The query of a request for records: their range, a search and a filter, their number, and the shown bytes of each.
+//! Refuses unknown parameters and values instead of ignoring them.
 
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
@@ -11,9 +11,13 @@ use serde_json::json;
 
 use super::super::openapi::{Documented, Operation};
 use super::super::responses::HttpError;
+use super::filter::Filter;
+use super::search::Search;
 use crate::limits::{
     ADMIN_RECORD_BYTES_DEFAULT, ADMIN_RECORD_BYTES_MAX, ADMIN_RECORD_COUNT_DEFAULT, ADMIN_RECORD_COUNT_MAX,
 };
+
+const FILTER_EXAMPLE: &str = "customer.city = Osaka and total > 100";
 
 /// A parsed query.
 #[derive(Debug)]
@@ -25,35 +29,27 @@ pub(crate) struct Query {
     pub(super) isolation: IsolationLevel,
     /// Whether keys and values are decoded with their schemas.
     pub(super) decodes: bool,
-    pub(super) filter: Filter,
+    pub(super) selection: Selection,
 }
 
 /// The conditions for the records of a response.
 #[derive(Debug, Default)]
-pub(super) struct Filter {
+pub(super) struct Selection {
     /// The offset before which the scan ends.
     pub(super) end: Option<Offset>,
     /// The first and the last timestamp, in milliseconds since 1970.
     since: Option<i64>,
     until: Option<i64>,
-    /// Text in lower case that the key, the value or a header must contain.
-    search: String,
+    /// The text that the key, the value or a header must contain.
+    pub(super) search: Option<Search>,
+    /// The conditions on the fields of the value.
+    pub(super) filter: Option<Filter>,
 }
 
-impl Filter {
+impl Selection {
     /// Returns whether a timestamp is in the range.
     pub(super) fn covers(&self, timestamp: i64) -> bool {
         self.since.is_none_or(|since| since <= timestamp) && self.until.is_none_or(|until| timestamp <= until)
-    }
-
-    /// Returns whether a key or a value contains the text, in upper or lower case.
-    pub(super) fn finds(&self, bytes: &[u8]) -> bool {
-        self.search.is_empty() || String::from_utf8_lossy(bytes).to_lowercase().contains(&self.search)
-    }
-
-    /// Returns whether a header contains the text, in the form `name=value`.
-    pub(super) fn finds_header(&self, name: &[u8], value: Option<&[u8]>) -> bool {
-        self.finds(&[name, b"=", value.unwrap_or_default()].concat())
     }
 
     /// Sets a condition. Returns false if `key` names none.
@@ -63,7 +59,8 @@ impl Filter {
             "end" => self.end = Some(Offset(number()?)),
             "since" => self.since = Some(number()?.cast_signed()),
             "until" => self.until = Some(number()?.cast_signed()),
-            "search" => self.search = percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().to_lowercase(),
+            "search" => self.search = (!value.is_empty()).then(|| Search::new(&form_decoded(value))),
+            "filter" => self.filter = filter(&form_decoded(value))?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -87,12 +84,13 @@ impl Documented for Query {
         operation.parameter("query", "isolation", &json!({ "enum": ["read_committed", "read_uncommitted"] }));
         operation.parameter("query", "decode", &json!({ "type": "boolean" }));
         operation.parameter("query", "search", &json!({ "type": "string" }));
+        operation.parameter("query", "filter", &json!({ "type": "string", "examples": [FILTER_EXAMPLE] }));
     }
 }
 
 impl Query {
     /// Parses `from=earliest`, `from=latest`, `offset=N` or `timestamp=MS`, `limit=N`, `record_bytes=N`,
-    /// `isolation=LEVEL`, `decode=false` and a filter.
+    /// `isolation=LEVEL`, `decode=false` and the parameters of a [`Selection`].
     pub(super) fn parse(text: &str) -> Result<Self, HttpError> {
         let mut from = None;
         let mut limit = ADMIN_RECORD_COUNT_DEFAULT;
@@ -100,10 +98,10 @@ impl Query {
         let mut latest = false;
         let mut isolation = IsolationLevel::ReadCommitted;
         let mut decodes = true;
-        let mut filter = Filter::default();
+        let mut selection = Selection::default();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            if filter.set(key, value)? {
+            if selection.set(key, value)? {
                 continue;
             }
             let begin = match (key, value) {
@@ -139,7 +137,7 @@ impl Query {
                     return Err(illegal(
                         format!("{key}={value} is invalid"),
                         "valid parameters are from=earliest, from=latest, offset, timestamp, end, since, until, \
-                         search, isolation, decode, limit and record_bytes",
+                         search, filter, isolation, decode, limit and record_bytes",
                     ));
                 }
             };
@@ -149,8 +147,21 @@ impl Query {
         }
         let from =
             if latest { ReadStart::Last(limit as u64) } else { from.unwrap_or(ReadStart::At(OffsetSpec::Earliest)) };
-        Ok(Self { from, limit, record_bytes, isolation, decodes, filter })
+        Ok(Self { from, limit, record_bytes, isolation, decodes, selection })
     }
+}
+
+fn form_decoded(value: &str) -> String {
+    percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned()
+}
+
+/// Parses a filter. An empty one selects all records, as an empty search does.
+fn filter(text: &str) -> Result<Option<Filter>, HttpError> {
+    if text.trim().is_empty() {
+        return Ok(None);
+    }
+    let invalid = |why| illegal("the filter is invalid", format!("{why}; a filter looks like `{FILTER_EXAMPLE}`"));
+    Filter::parse(text).map(Some).map_err(invalid)
 }
 
 fn illegal(what: impl Into<String>, why: impl Into<String>) -> HttpError {
@@ -183,6 +194,7 @@ mod tests {
             "a&b",
             "isolation=all",
             "decode=no",
+            "filter=total",
         ] {
             assert!(Query::parse(text).is_err(), "{text}");
         }

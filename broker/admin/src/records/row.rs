@@ -8,7 +8,12 @@ use ouzel_schemas::DecodedPayload;
 use crate::limits::ADMIN_RECORD_HEADER_COUNT_MAX;
 
 /// Returns a record as JSON. Key, headers and value share `bytes_max`, in this order.
-pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<DecodedPayload>; 2], bytes_max: usize) -> RecordRow {
+pub(super) fn of(
+    record: &Record<'_>,
+    [key, value]: &[Option<DecodedPayload>; 2],
+    bytes_max: usize,
+    matches: Option<Vec<String>>,
+) -> RecordRow {
     let mut left = bytes_max;
     let key = payload(record.key, key.as_ref(), &mut left);
     let header_count = record.headers.len();
@@ -25,6 +30,16 @@ pub(super) fn of(record: &Record<'_>, [key, value]: &[Option<DecodedPayload>; 2]
         headers_left_out: header_count - headers.len(),
         headers,
         value: payload(record.value, value.as_ref(), &mut left),
+        matches,
+    }
+}
+
+/// Returns the row for a record whose value a filter cannot check.
+pub(super) fn unchecked(record: &Record<'_>, why: &str) -> RecordRow {
+    RecordRow::Unreadable {
+        offset: record.offset.0,
+        last_offset: record.offset.0,
+        unreadable: format!("the filter cannot check this value: {why}"),
     }
 }
 
