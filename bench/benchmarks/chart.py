@@ -9,12 +9,15 @@ stays invalid, the chart says so and the exit code is 1. Other flags go to `ouze
 Examples:
   bench/chart --svg docs/benchmark.svg
   bench/chart --svg /tmp/chart.svg --json > results.json
+  bench/chart --svg /tmp/chart.svg --from results.json
 """
 
 import json
 import os
 import sys
+import textwrap
 from html import escape
+from pathlib import Path
 
 from benchmarks import measuring, servers
 from harness import install
@@ -25,13 +28,21 @@ LABELS = {"ouzel": "ouzel, with fsync", "kafka-fsync": "Kafka, with fsync", "kaf
 TITLES = {
     "small-requests": "Single-record requests",
     "large-batches": "Large batches",
-    "latency": "Median latency, one request at a time",
+    "compressed": "Compressed JSON",
+    "latency": "Latency of one request",
     "reads": "Reads of older records",
 }
-UNITS = {"requests_per_s": "requests/s", "mb_per_s": "MB/s", "p50_us": "ms"}
+UNITS = {
+    "requests_per_s": "requests/s",
+    "mb_per_s": "MB/s",
+    "uncompressed_mb_per_s": "uncompressed MB/s",
+    "p50_us": "median in ms",
+}
 
-PANEL_WIDTH, PANEL_HEIGHT, MARGIN = 410, 146, 20
-LABEL_WIDTH, BAR_WIDTH_MAX, BAR_HEIGHT, ROW_HEIGHT = 122, 200, 20, 27
+COLUMNS, PANEL_WIDTH, PANEL_HEIGHT, MARGIN = 3, 244, 146, 20
+LABEL_WIDTH, BAR_WIDTH_MAX, BAR_HEIGHT, ROW_HEIGHT = 122, 170, 20, 27
+# The room for the word "(invalid)" after a figure, and the characters of a line of the caption.
+INVALID_WIDTH, CAPTION_CHARACTERS = 56, 34
 # The chart has its own background, so it stays readable if the page's theme differs from the system's.
 STYLE = """
 text { font: 13px -apple-system, "Segoe UI", Helvetica, Arial, sans-serif; fill: #1f2328 }
@@ -50,6 +61,9 @@ def main():
     parser.add_argument(
         "--attempts", type=int, default=5, metavar="N", help="the most runs of a workload (default: 5; with --quick, 1)"
     )
+    parser.add_argument(
+        "--from", dest="saved", metavar="FILE", help="draw the saved output of --json without measuring"
+    )
     asked, flags = parser.parse_known_args()
     if any(flag.partition("=")[0] == "--report" for flag in flags):
         parser.error("--report would only cover the last workload that was repeated; use --json to keep every sample")
@@ -57,8 +71,8 @@ def main():
         parser.error(f"cannot write {asked.svg}")
 
     try:
-        report = measure(asked, flags)
-    except measuring.ERRORS as error:
+        report = json.loads(Path(asked.saved).read_text()) if asked.saved else measure(asked, flags)
+    except (*measuring.ERRORS, json.JSONDecodeError) as error:
         raise SystemExit(f"bench/chart: {error}") from error
 
     chart = svg(report)
@@ -129,6 +143,11 @@ def number(workload, figure):
     return f"{figure / 1000:.2f}" if workload["metric"] == "p50_us" else f"{float(f'{figure:.3g}'):,.0f}"
 
 
+def title(workload):
+    compression = workload["load"].get("compression")
+    return TITLES[workload["workload"]] + (f" ({compression['codec']})" if compression else "")
+
+
 def caption(report):
     hardware, rounds = report["hardware"], report["workloads"][0]["load"]["rounds"]
     return (
@@ -152,7 +171,7 @@ def markdown(report):
         }
         rows.append(
             [
-                f"{TITLES[workload['workload']]}, {UNITS[workload['metric']]}",
+                f"{title(workload)}, {UNITS[workload['metric']]}",
                 *cells,
                 *(speedups[name] for name in others),
             ]
@@ -161,9 +180,10 @@ def markdown(report):
 
 
 def svg(report):
+    """Draws a grid with a panel for each workload, and the caption in the cell after them."""
     workloads = report["workloads"]
-    width, bottom = 2 * PANEL_WIDTH + 2 * MARGIN, MARGIN + PANEL_HEIGHT * ((len(workloads) + 1) // 2)
-    height = bottom + 42
+    width = LABEL_WIDTH + COLUMNS * PANEL_WIDTH + MARGIN
+    height = MARGIN + PANEL_HEIGHT * (len(workloads) // COLUMNS + 1)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" role="img">',
         "<title>ouzel and Apache Kafka in the standard suite of ouzel bench</title>",
@@ -171,25 +191,43 @@ def svg(report):
         f'<rect class="page" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="6"/>',
     ]
     for index, workload in enumerate(workloads):
-        parts += panel(workload, MARGIN + PANEL_WIDTH * (index % 2), MARGIN + PANEL_HEIGHT * (index // 2))
+        left, top = corner(index)
+        if index % COLUMNS == 0:
+            parts += [
+                f'<text x="{MARGIN}" y="{bar_top(top, row) + 15}">{label}</text>'
+                for row, label in enumerate(LABELS.values())
+            ]
+        parts += panel(workload, left, top)
+
+    left, top = corner(len(workloads))
+    lines = [line for sentence in caption(report) for line in textwrap.wrap(sentence, CAPTION_CHARACTERS)]
     parts += [
-        f'<text class="note" x="{MARGIN}" y="{bottom + 8 + 17 * index}">{escape(line)}</text>'
-        for index, line in enumerate(caption(report))
+        f'<text class="note" x="{left}" y="{top + 32 + 17 * index}">{escape(line)}</text>'
+        for index, line in enumerate(lines)
     ]
     return "\n".join([*parts, "</svg>\n"])
+
+
+def corner(index):
+    """Returns the top left corner of a cell. The labels of the bars come first, because a row of panels shares them."""
+    return MARGIN + LABEL_WIDTH + PANEL_WIDTH * (index % COLUMNS), MARGIN + PANEL_HEIGHT * (index // COLUMNS)
+
+
+def bar_top(top, row):
+    return top + 44 + ROW_HEIGHT * row
 
 
 def panel(workload, left, top):
     """Yields the elements of one workload. Its bars start at zero and share a linear scale."""
     better = "lower" if workload["metric"] == "p50_us" else "higher"
-    yield f'<text class="title" x="{left}" y="{top + 14}">{TITLES[workload["workload"]]}</text>'
+    yield f'<text class="title" x="{left}" y="{top + 14}">{title(workload)}</text>'
     yield f'<text class="note" x="{left}" y="{top + 32}">{UNITS[workload["metric"]]}, {better} is better</text>'
 
     longest = max(summary["figure"]["median"] for summary in workload["summaries"])
+    length_max = BAR_WIDTH_MAX - (INVALID_WIDTH if flaws(workload) else 0)
     for row, (name, summary, text) in enumerate(results(workload)):
-        x, y = left + LABEL_WIDTH, top + 44 + ROW_HEIGHT * row
-        length = max(1, BAR_WIDTH_MAX * summary["figure"]["median"] / longest)
+        x, y = left, bar_top(top, row)
+        length = max(1, length_max * summary["figure"]["median"] / longest)
         classes = f"{name} invalid" if summary["invalid"] else name
-        yield f'<text x="{left}" y="{y + 15}">{LABELS[name]}</text>'
         yield f'<rect class="{classes}" x="{x}" y="{y}" width="{length:.1f}" height="{BAR_HEIGHT}" rx="2"/>'
         yield f'<text x="{x + length + 6:.1f}" y="{y + 15}">{text}</text>'

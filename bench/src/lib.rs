@@ -20,6 +20,7 @@ pub mod kafka;
 mod latencies;
 mod load;
 mod measurement;
+mod orders;
 mod payload;
 pub mod process;
 pub mod produce;

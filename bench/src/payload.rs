@@ -1,12 +1,15 @@
 //! The payloads of the records in a run, from a seeded generator. Runs on the generator's thread.
 //!
 //! Half of a payload is random and half is repeated text, so that a codec reaches about the same ratio as with real
-//! events. Random bytes alone could not be compressed, and zeros would compress too well.
+//! events. Random bytes alone could not be compressed, and zeros would compress too well. The `compressed`
+//! workload uses JSON from `orders` instead.
 
 use ouzel_protocol::limits::BATCH_BYTES_DEFAULT;
 use ouzel_protocol::{Codec, Dialect};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
+
+use crate::orders::order;
 
 /// Upper bound on what either batch format adds to a record that has no key or headers.
 const RECORD_OVERHEAD_BYTES: usize = 16;
@@ -24,6 +27,8 @@ pub(crate) struct Shape {
     pub(crate) dialect: Dialect,
     /// Codec of the batches.
     pub(crate) compression: Codec,
+    /// Whether the values are JSON documents.
+    pub(crate) is_json: bool,
 }
 
 impl Shape {
@@ -34,12 +39,13 @@ impl Shape {
     pub(crate) fn new(record_bytes: usize, batch_bytes: usize) -> Shape {
         let room = batch_bytes.max(BATCH_BYTES_DEFAULT) - BATCH_OVERHEAD_BYTES;
         let records = (batch_bytes / record_bytes).min(room / record_bytes.saturating_add(RECORD_OVERHEAD_BYTES));
-        Shape { record_bytes, records: records.max(1) as u64, dialect: Dialect::Kafka2, compression: Codec::None }
+        let records = records.max(1) as u64;
+        Shape { record_bytes, records, dialect: Dialect::Kafka2, compression: Codec::None, is_json: false }
     }
 
     #[cfg(test)]
     pub(crate) fn for_tests(record_bytes: usize, records: u64) -> Self {
-        Self { record_bytes, records, dialect: Dialect::Kafka2, compression: Codec::None }
+        Self { records, ..Shape::new(record_bytes, 0) }
     }
 }
 
@@ -84,6 +90,11 @@ impl Payloads {
             head.copy_from_slice(&word[..bytes]);
             rest = tail;
         }
+    }
+
+    /// Returns the next value for a batch of this shape.
+    pub(crate) fn value(&mut self, shape: Shape) -> Vec<u8> {
+        if shape.is_json { order(&mut self.rng, shape.record_bytes) } else { self.make(shape.record_bytes) }
     }
 
     /// Returns the next payload, of this length.

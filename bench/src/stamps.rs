@@ -35,9 +35,11 @@ impl Stamper {
     pub(crate) fn new(shape: Shape) -> Stamper {
         let mut payloads = Payloads::new(0);
         let count = (VALUES_BYTES / shape.record_bytes).clamp(1, VALUES);
+        // JSON is there to be compressed, which would be too easy if a batch held the same value twice.
+        let count = if shape.is_json { count.max(shape.records as usize) } else { count };
         Stamper {
             records_per_batch: shape.records,
-            values: (0..count).map(|_| payloads.make(shape.record_bytes)).collect(),
+            values: (0..count).map(|_| payloads.value(shape)).collect(),
             builder: BatchBuilder::new(shape.dialect, shape.compression, None),
         }
     }

@@ -73,7 +73,7 @@ pub(crate) fn build_batch(shape: Shape, seed: u64, records: u64) -> Result<Bytes
     let mut builder = BatchBuilder::new(shape.dialect, shape.compression, None);
     let now_ms = now_ms();
     for _ in 0..records {
-        builder.push(now_ms, None, Some(&payloads.make(shape.record_bytes)), &[]);
+        builder.push(now_ms, None, Some(&payloads.value(shape)), &[]);
     }
     Ok(Bytes::from(builder.build().context("cannot build a batch of this size")?))
 }

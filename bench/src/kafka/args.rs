@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum, value_parser};
 use ouzel_client::{Address, ClientSecurity};
+use ouzel_protocol::Codec;
 use ouzel_protocol::units::parse_ms;
-use ouzel_toolkit::flags::{parse_pair, parse_seconds, parse_size};
+use ouzel_toolkit::flags::{codec, parse_pair, parse_seconds, parse_size};
 use serde::Serialize;
 
 /// The heading of the flags that replace a default of the workload.
@@ -18,7 +19,7 @@ const EMBEDDED: &str = "Temporary broker";
 pub struct RunArgs {
     /// Workloads to run; the default is the standard suite
     #[arg(value_name = "WORKLOAD", value_delimiter = ',')]
-    #[arg(default_values = ["small-requests", "large-batches", "latency", "reads"])]
+    #[arg(default_values = ["small-requests", "large-batches", "compressed", "latency", "reads"])]
     pub(crate) workloads: Vec<Workload>,
     /// Cluster to measure, may be repeated: NAME=HOST:PORT, HOST:PORT or a profile [default: a temporary broker]
     #[arg(long = "target", value_name = "TARGET", value_parser = parse_target)]
@@ -99,9 +100,12 @@ pub struct RunArgs {
     /// Size of each record's value
     #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
     pub(crate) record_bytes: Option<usize>,
-    /// Maximum batch size, counting only record values
+    /// Maximum batch size, counting only record values, before any compression
     #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
     pub(crate) batch_bytes: Option<usize>,
+    /// Codec of the compressed workload [default: lz4]
+    #[arg(long, help_heading = LOAD, value_name = "CODEC", value_parser = codec())]
+    pub(crate) compression: Option<Codec>,
     /// Maximum bytes that a fetch returns per partition
     #[arg(long, help_heading = LOAD, value_name = "BYTES", default_value = "1MiB", value_parser = parse_size)]
     pub(crate) fetch_bytes: usize,
@@ -178,6 +182,8 @@ pub enum Workload {
     SmallRequests,
     /// A few connections send batches of almost 1 MB, as fast as the target allows
     LargeBatches,
+    /// A few connections send compressed batches of JSON records, as fast as the target allows
+    Compressed,
     /// One connection sends one small record, and waits for its acknowledgement before it sends the next
     Latency,
     /// A few connections read older records from the broker's caches, as fast as the target allows

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ouzel_protocol::Codec;
 use ouzel_protocol::units::{counted, human_bytes};
 use ouzel_toolkit::kafka::RunError;
 use ouzel_toolkit::numbers::grouped;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::args::{RunArgs, Workload};
+use crate::latencies::rounded;
 use crate::payload::Shape;
 use crate::report::human_us;
 use crate::stamps::STAMP_BYTES;
+use crate::templates::build_batch;
 
 const RECORD_BYTES_MAX: usize = 1024 * 1024;
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -35,6 +38,8 @@ pub(crate) struct Load {
     pub(crate) partitions: u32,
     pub(crate) record_bytes: usize,
     pub(crate) batch_bytes: usize,
+    /// Set in the `compressed` workload, whose records are JSON.
+    pub(crate) compression: Option<Compression>,
     pub(crate) fetch_bytes: usize,
     pub(crate) linger_ms: u64,
     /// Threads of the producers, or of a closed loop.
@@ -62,6 +67,29 @@ pub(crate) struct ClosedLoop {
     pub(crate) is_per_record: bool,
 }
 
+/// The codec of a load, and what it achieves.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(crate) struct Compression {
+    #[serde(serialize_with = "serialize_codec")]
+    codec: Codec,
+    /// The size of a batch's values, divided by the size of the whole batch in Kafka's format.
+    ratio: f64,
+}
+
+impl Compression {
+    /// Compresses a batch of JSON records to find the ratio.
+    fn new(codec: Codec, plain: Shape) -> Compression {
+        let shape = Shape { compression: codec, is_json: true, ..plain };
+        let batch = build_batch(shape, 0, shape.records).expect("the load limits the size of a batch");
+        let value_bytes = shape.records as f64 * shape.record_bytes as f64;
+        Compression { codec, ratio: rounded(value_bytes / batch.len() as f64, 2) }
+    }
+}
+
+fn serialize_codec<S: Serializer>(codec: &Codec, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(codec)
+}
+
 /// The figure that sums up a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -69,6 +97,8 @@ pub(crate) enum Metric {
     RequestsPerS,
     RecordsPerS,
     MbPerS,
+    /// Megabytes of record values before compression, which is more than the broker receives.
+    UncompressedMbPerS,
     CatchUpMbPerS,
     JobsPerS,
     /// The median latency: to the receipt, or to the acknowledgement if there are no consumers.
@@ -96,6 +126,7 @@ impl Metric {
             Metric::RequestsPerS => "requests/s",
             Metric::RecordsPerS => "records/s",
             Metric::MbPerS | Metric::CatchUpMbPerS => "MB/s",
+            Metric::UncompressedMbPerS => "MB/s before compression",
             Metric::JobsPerS => "jobs/s",
             Metric::P50Us => "us",
         }
@@ -138,7 +169,7 @@ impl Load {
         };
         let record_bytes = args.record_bytes.unwrap_or(default.record_bytes);
         let seconds = args.seconds.unwrap_or(default.seconds);
-        let load = Load {
+        let mut load = Load {
             workload,
             rate: default.rate.map(|rate| args.rate.unwrap_or(rate)),
             seconds,
@@ -148,6 +179,7 @@ impl Load {
             partitions,
             record_bytes,
             batch_bytes: args.batch_bytes.unwrap_or(default.batch_bytes).max(record_bytes),
+            compression: None,
             fetch_bytes: args.fetch_bytes,
             linger_ms: args.linger_ms.unwrap_or(default.linger_ms),
             producers,
@@ -157,15 +189,20 @@ impl Load {
             closed_loop,
             configs: default.configs,
         };
-        match load.problem() {
-            Some(problem) => Err(RunError::Flags { problem }),
-            None => Ok(load),
+        if let Some(problem) = load.problem() {
+            return Err(RunError::Flags { problem });
         }
+
+        if workload == Workload::Compressed {
+            load.compression = Some(Compression::new(args.compression.unwrap_or(Codec::Lz4), load.shape()));
+        }
+        Ok(load)
     }
 
     /// Returns the form of a full batch.
     pub(crate) fn shape(&self) -> Shape {
-        Shape::new(self.record_bytes, self.batch_bytes)
+        let plain = Shape::new(self.record_bytes, self.batch_bytes);
+        self.compression.map_or(plain, |Compression { codec, .. }| Shape { compression: codec, is_json: true, ..plain })
     }
 
     /// Returns the figure that sums up this load.
@@ -173,7 +210,8 @@ impl Load {
         let is_per_record = self.closed_loop.is_some_and(|closed_loop| closed_loop.is_per_record);
         match self.workload {
             Workload::SmallRequests => Metric::RequestsPerS,
-            Workload::LargeBatches | Workload::Reads if is_per_record => Metric::RecordsPerS,
+            Workload::LargeBatches | Workload::Compressed | Workload::Reads if is_per_record => Metric::RecordsPerS,
+            Workload::Compressed => Metric::UncompressedMbPerS,
             Workload::LargeBatches | Workload::Reads | Workload::Throughput => Metric::MbPerS,
             Workload::Latency | Workload::FixedRate | Workload::Partitions | Workload::Steady => Metric::P50Us,
             Workload::Backlog => Metric::CatchUpMbPerS,
@@ -224,9 +262,14 @@ impl Load {
             Some(_) => format!("fetches of up to {}", human_bytes(self.fetch_bytes as u64)),
             None => format!("{in_flight} in flight"),
         };
+        let (record, compression) = match self.compression {
+            None => ("record", String::new()),
+            Some(Compression { codec: Codec::None, .. }) => ("JSON record", String::new()),
+            Some(Compression { codec, ratio }) => ("JSON record", format!(", compressed {ratio:.1}x with {codec}")),
+        };
         format!(
-            "{} of {} per batch, {} with {requests}, {}",
-            counted(grouped(self.shape().records), "record"),
+            "{} of {} per batch{compression}, {} with {requests}, {}",
+            counted(grouped(self.shape().records), record),
             human_bytes(self.record_bytes as u64),
             counted(connections, "connection"),
             counted(self.partitions, "partition"),
@@ -267,6 +310,7 @@ impl Load {
             partitions: 16,
             record_bytes: 1024,
             batch_bytes: 128 * 1024,
+            compression: None,
             fetch_bytes: 0,
             linger_ms: 1,
             producers: 2,
@@ -283,6 +327,7 @@ impl Load {
         match workload {
             Workload::SmallRequests => Load { seconds: 3.0, record_bytes: 100, batch_bytes: 0, ..suite(32, 5) },
             Workload::LargeBatches => Load { batch_bytes: 960 * 1024, ..suite(4, 4) },
+            Workload::Compressed => Load { record_bytes: 512, batch_bytes: 128 * 1024, ..suite(4, 4) },
             Workload::Latency => Load { warmup_s: 0.5, record_bytes: 100, batch_bytes: 0, ..suite(1, 1) },
             // Four of these batches fit into a fetch of the default size.
             Workload::Reads => Load { warmup_s: 0.5, batch_bytes: 240 * 1024, ..suite(4, 1) },
@@ -346,6 +391,8 @@ impl Load {
 
 #[cfg(test)]
 mod tests {
+    use ouzel_protocol::{DecodeLimits, DecodedBatch, check_produced};
+
     use super::*;
 
     #[test]
@@ -356,6 +403,25 @@ mod tests {
         assert_eq!((small.shape().records, small.partitions, small.producers), (1, 3, 3));
         assert_eq!(Load::of("throughput --rate 7").rate, None);
         assert_eq!(Load::of("backlog --seconds 8").pause_s, Some(4.0));
+    }
+
+    #[test]
+    fn compressed_batches_hold_json_that_shrinks_about_as_much_as_real_events() {
+        for (flags, codec, ratios) in [("", Codec::Lz4, 3.5..5.0), ("--compression zstd", Codec::Zstd, 5.0..8.0)] {
+            let load = Load::of(&format!("compressed {flags}"));
+            assert!(ratios.contains(&load.compression.expect("a codec").ratio), "{}", load.line());
+
+            let batch = build_batch(load.shape(), 0, load.shape().records).expect("a batch");
+            assert_eq!(check_produced(&batch).expect("a valid batch").codec(), Ok(codec));
+            // Apache Kafka would compress a batch again if its offsets did not count up from 0.
+            let decoded = DecodedBatch::decode(&batch, &DecodeLimits::default()).expect("a valid batch");
+            for (offset, record) in (0..).zip(decoded.records()) {
+                let record = record.expect("a valid record");
+                assert_eq!(record.offset.0, offset);
+                serde_json::from_slice::<serde_json::Value>(record.value.expect("a value")).expect("JSON");
+            }
+        }
+        assert_eq!(Load::of("large-batches --compression zstd").shape().compression, Codec::None);
     }
 
     #[test]

@@ -18,7 +18,8 @@ const POINTS_PER_NINE: u32 = 20;
 const METHOD: &str = "The targets took turns in each round, each time on a new topic. Producers use \
                       acks=all. At a fixed rate, latency is measured from the time a record was scheduled to be sent. \
                       Rates are medians across rounds, with the range in brackets, while percentiles cover all rounds \
-                      together. Time series show one line per round. One MB is 1,000,000 bytes of record values.";
+                      together. Time series show one line per round. One MB is 1,000,000 bytes of record values, \
+                      before any compression.";
 
 const QUEUE_METHOD: &str = "<p>Only the workers are measured, and all targets have the same lock limit. ouzel fsyncs \
                             each acknowledgement before confirming it, which Apache Kafka does only with \

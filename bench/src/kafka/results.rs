@@ -202,7 +202,8 @@ impl WorkloadResult {
         let rate = self.p99_ms_max.map_or("records/s".to_owned(), |ms| format!("records/s within a p99 of {ms} ms"));
         row(&rate, &|summary| Some(summary.records_per_s?.text(whole)));
         if self.workload != Workload::Latency {
-            row("MB/s", &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
+            let metric = if self.load.compression.is_some() { Metric::UncompressedMbPerS } else { Metric::MbPerS };
+            row(metric.unit(), &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
         }
         row("catch-up MB/s", &|summary| Some(summary.catch_up_mb_per_s?.text(|mb| format!("{mb:.1}"))));
         row("jobs per turn", &|summary| Some(summary.jobs?.text(whole)));

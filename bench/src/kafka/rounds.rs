@@ -22,6 +22,8 @@ use crate::host::Hardware;
 use crate::process;
 use crate::progress::Progress;
 
+/// The workloads of the standard suite, for messages.
+const SUITE: &str = "small-requests, large-batches, compressed, latency and reads";
 /// Measured seconds of a warm-up turn.
 const WARM_UP_TURN_S: f64 = 1.0;
 /// Warm-up turns for a broker that may be a JVM whose compilers we cannot watch. Fewer could all be on one plateau.
@@ -81,11 +83,15 @@ fn check_flags(args: &RunArgs, loads: &[Load], compares_shards: bool) -> Result<
     );
     ensure!(
         !args.native || loads.iter().all(|load| load.closed_loop.is_some()),
-        "--native only works with the workloads small-requests, large-batches, latency and reads"
+        "--native only works with the workloads {SUITE}"
     );
     ensure!(
         args.connections.or(args.in_flight).is_none() || loads.iter().any(|load| load.closed_loop.is_some()),
-        "--connections and --in-flight only apply to the workloads small-requests, large-batches, latency and reads"
+        "--connections and --in-flight only apply to the workloads {SUITE}"
+    );
+    ensure!(
+        args.compression.is_none() || loads.iter().any(|load| load.compression.is_some()),
+        "--compression only applies to the compressed workload; try `ouzel bench compressed`"
     );
     let has_client_flags = args.linger_ms.is_some() || args.consumers.or(args.subscriptions).is_some();
     ensure!(

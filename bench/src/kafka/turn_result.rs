@@ -1,4 +1,4 @@
-//! The result of one turn, as `--json` prints it. MB are 10^6 bytes of record values. Pure.
+//! The result of one turn, as `--json` prints it. MB are 10^6 bytes of record values, before compression. Pure.
 
 use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
@@ -128,7 +128,7 @@ impl TurnResult {
         match load.metric() {
             Metric::RequestsPerS => Some(self.records_per_s / load.shape().records as f64),
             Metric::RecordsPerS => Some(self.records_per_s),
-            Metric::MbPerS => Some(load.megabytes(self.records_per_s)),
+            Metric::MbPerS | Metric::UncompressedMbPerS => Some(load.megabytes(self.records_per_s)),
             Metric::CatchUpMbPerS => self.catch_up_mb_per_s,
             Metric::JobsPerS => self.jobs.map(|jobs| jobs.jobs_per_s),
             Metric::P50Us => self.end_to_end.or(self.ack).map(|percentiles| percentiles.p50_us),

@@ -24,7 +24,7 @@ use crate::output::{print_json, print_line, table};
 use crate::target::{SelectedCluster, Source};
 
 const AFTER_HELP: &str = "\
-Without arguments, this starts a temporary broker and runs the standard suite, which takes under two minutes. With \
+Without arguments, this starts a temporary broker and runs the standard suite, which takes about two minutes. With \
 --target, it measures any Kafka-compatible broker instead. Several targets take turns, and the first is compared \
 with each of the others. Press Ctrl-C to stop and see the results so far.
 
@@ -35,6 +35,7 @@ Examples:
   ouzel bench --target ouzel=a.lan:9092 --target kafka=b.lan:9092 --report out.html
   ouzel bench latency --target fsync=b.lan:9092 --config flush.messages=1
   ouzel bench max-rate --target staging --target prod     compare two profiles
+  ouzel bench compressed --compression zstd --batch-bytes 256KiB
   ouzel bench large-batches reads --native                compare the two protocols
   ouzel bench produce --embedded --seconds 5
   ouzel bench verify --rounds 5";

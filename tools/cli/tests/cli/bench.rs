@@ -70,9 +70,9 @@ fn every_load_measures_records_and_batches_of_any_size() {
             assert_eq!(report["records"], records, "{load} {sizes}");
         }
 
-        let line = format!("bench large-batches reads {SHORT} {sizes} --json -b {}", broker.kafka);
+        let line = format!("bench large-batches compressed reads {SHORT} {sizes} --json -b {}", broker.kafka);
         let report = parsed(&stdout_of(&run(&words(&line))));
-        assert_eq!(figures(&report).iter().filter(|figure| **figure > 0.0).count(), 2, "{report}");
+        assert_eq!(figures(&report).iter().filter(|figure| **figure > 0.0).count(), 3, "{report}");
     }
     broker.stop();
 }
@@ -158,17 +158,31 @@ fn the_standard_suite_compares_a_temporary_broker_with_targets_that_have_their_o
 
     let lines: Vec<&str> = stdout.lines().map(str::trim).collect();
     assert!(lines[0].starts_with("summary") && lines[0].ends_with(&format!("ouzel vs {target}")), "{stdout}");
-    for (line, workload) in lines[1..].iter().zip(["small-requests", "large-batches", "latency", "reads"]) {
+    for (line, workload) in lines[1..].iter().zip(["small-requests", "large-batches", "compressed", "latency", "reads"])
+    {
         assert!(line.starts_with(workload), "{stdout}");
     }
     let durabilities = ["with fsync (ouzel.durability=disk)", "without fsync (ouzel.durability=written)"];
-    for text in [" of memory, Linux ", "(temporary, 1 shard)"].iter().chain(&durabilities) {
+    for text in [" of memory, Linux ", "(temporary, 1 shard)", "MB/s before compression"].iter().chain(&durabilities) {
         assert!(stdout.contains(text), "{text} in {stdout}");
     }
     let brokers = lines.iter().find(|line| line.starts_with("broker ")).expect("a row for the brokers");
     assert!(brokers.ends_with(concat!("ouzel ", env!("CARGO_PKG_VERSION"))), "{stdout}");
     assert!(topics(&broker.native).is_empty());
     broker.stop();
+}
+
+#[test]
+fn the_compressed_workload_sends_compressed_batches_and_counts_their_original_size() {
+    // The topic only takes these batches if they are compressed.
+    let flags = "compressed --compression zstd --batch-bytes 64KiB --config max.message.bytes=20000 --json";
+
+    let report = parsed(&with_temporary_broker(flags));
+
+    let workload = &report["workloads"][0];
+    assert_eq!([&workload["metric"], &workload["load"]["compression"]["codec"]], ["uncompressed_mb_per_s", "zstd"]);
+    let records_per_s = workload["turns"][0]["records_per_s"].as_f64().expect("a rate");
+    assert!(records_per_s > 0.0 && (figures(&report)[0] - records_per_s * 512.0 / 1e6).abs() < 0.01, "{report}");
 }
 
 #[test]
@@ -203,9 +217,9 @@ fn throttled_reads_are_invalid() {
 fn both_protocols_are_measured_on_one_broker_with_the_cpu_time_of_both_sides() {
     let report = parsed(&with_temporary_broker("--native --json --shards 2"));
 
-    assert_eq!(figures(&report).iter().filter(|figure| **figure > 0.0).count(), 8, "{report}");
+    assert_eq!(figures(&report).iter().filter(|figure| **figure > 0.0).count(), 10, "{report}");
     assert_eq!([&report["targets"][0]["native"], &report["targets"][1]["native"]], [true, false]);
-    let summary = &report["workloads"][3]["summaries"][0];
+    let summary = &report["workloads"][4]["summaries"][0];
     for key in ["broker_cpu_us_per_record", "generator_cpu_us_per_record"] {
         assert!(summary[key]["median"].is_number(), "{summary}");
     }
@@ -272,6 +286,7 @@ fn a_failed_or_interrupted_run_says_so_and_leaves_no_topic() {
         ("--config b:flush.messages=1", &["--config", "unknown target: b"]),
         ("--shards 2", &["--embedded"]),
         ("--in-flight 2", &["only apply"]),
+        ("--compression lz4", &["ouzel bench compressed"]),
         ("--report /nowhere/out.html", &["--report"]),
     ] {
         let flags = format!("fixed-rate --rounds 1 --seconds 0.2 --target {} {flags}", broker.kafka);
