@@ -175,6 +175,7 @@ WAITING = [
     on_release("differential", 150, "ci/pytest ci/tests/differential"),
     on_release("cluster-view", 90, "ci/pytest ci/tests/test_cluster_view.py"),
     on_release("console", 330, "ci/pytest ci/tests/console"),
+    on_release("command-errors", 30, "ci/pytest ci/tests/test_command_errors.py -m full"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
     on_release("security-tests", 120, "ci/pytest ci/tests/security -m 'not timed and not full' -k 'not test_turns'"),
     on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),

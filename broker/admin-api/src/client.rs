@@ -51,10 +51,10 @@ pub enum HttpError {
     #[error("{address} denied access: {reason}")]
     Denied { address: String, status: StatusCode, reason: String },
     /// The broker rejected the request, or the server is not a broker. `reason` comes from the response.
-    #[error("{reason} ({status} from {address}{path})")]
-    Refused { address: String, path: String, status: StatusCode, reason: String },
+    #[error("{} (response from {address})", .reason.trim_end_matches('.'))]
+    Refused { address: String, status: StatusCode, reason: String },
     /// The schema registry rejected the request. `code` is the `error_code` of Confluent's API.
-    #[error("{message} (error {code})")]
+    #[error("{message}")]
     Registry { status: StatusCode, code: u32, message: String },
     /// The node does not match [`Http::for_cluster`] or [`Http::for_node`], and has ignored the request.
     #[error("the admin port at {address} belongs to a different {}", if *.is_for_node { "node" } else { "cluster" })]
@@ -281,7 +281,7 @@ impl Http {
         let (status, body) =
             response.map_err(|_| HttpError::Timeout { address: self.address.clone(), seconds: within.as_secs() })??;
         self.connection = kept;
-        if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(&request.uri().to_string(), status, &body)) }
+        if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(status, &body)) }
     }
 
     /// Fetches the status of the node that this client is talking to.
@@ -345,14 +345,17 @@ impl Http {
         HttpError::Broken { address: self.address.clone(), source: Box::new(source) }
     }
 
-    fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
+    fn refusal(&self, status: StatusCode, body: &[u8]) -> HttpError {
+        // A registry responds with the plain code 404 to a path that it does not have, so this is the wrong port.
         if status != StatusCode::UNAUTHORIZED
             && let Ok(RegistryErrorBody { error_code, message }) = serde_json::from_slice(body)
+            && error_code != 404
         {
             return HttpError::Registry { status, code: error_code, message };
         }
 
-        let message = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
+        let message = serde_json::from_slice(body)
+            .map(|ErrorBody { what, why, .. }| if why.contains(&what) { why } else { format!("{what}: {why}") });
         let reason = match (status, self.login(), message) {
             (StatusCode::MISDIRECTED_REQUEST, _, _) => {
                 return HttpError::Misdirected {
@@ -373,7 +376,7 @@ impl Http {
             (_, _, message) => {
                 let reason =
                     message.unwrap_or_else(|_| "the address is not an admin port of this version of ouzel".to_string());
-                return HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, reason };
+                return HttpError::Refused { address: self.address.clone(), status, reason };
             }
         };
         self.denied(status, reason)

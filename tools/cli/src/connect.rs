@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use ouzel_admin_api::client::{Http, HttpError};
-use ouzel_client::{AdminPorts, Client, ClientConfig, ClientError, ClientSecurity};
+use ouzel_client::wire::{OpenKafkaStream, OpenStream};
+use ouzel_client::{Address, AdminPorts, Client, ClientConfig, ClientError, ClientSecurity};
 use ouzel_toolkit::blocking;
 use serde::de::DeserializeOwned;
 
@@ -19,6 +20,8 @@ use crate::target::{LOCAL_ADMIN, SelectedCluster, Source, Target};
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for the brokers when the admin address is already known, and they only have to confirm it.
 const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to spend on finding out what kind of server has closed a connection.
+const DETECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The help of `--bootstrap` for the commands that talk to two clusters, both in Kafka's protocol.
 pub(crate) const KAFKA_BOOTSTRAP_HELP: &str = "Kafka ports of the ouzel cluster that is copied to, separated by commas \
@@ -135,7 +138,10 @@ pub(crate) async fn find_admin(cluster: &SelectedCluster, purpose: Purpose) -> R
     let target = cluster.brokers()?;
     let discovery = Box::pin(discover(&target));
     let found = match &cluster.admin {
-        None => discovery.await.context("cannot look up the admin port (use --admin if the node is still starting)")?,
+        None => match discovery.await {
+            Err(error) if error.is::<NotOuzel>() => return Err(error),
+            found => found.context("cannot look up the admin port (use --admin if the node is still starting)")?,
+        },
         Some(admin) if purpose == Purpose::Destructive => discovery.await.with_context(|| {
             format!("cannot check that {admin} belongs to the selected cluster (--admin without -b skips the check)")
         })?,
@@ -171,7 +177,17 @@ async fn discover(target: &Target) -> Result<AdminPorts> {
 async fn open(target: &Target, config: ClientConfig) -> Result<Client> {
     let Target { address, login, .. } = target;
     let source = target.source.of_bootstrap();
-    Client::connect(address.clone(), config).await.map_err(|error| match error {
+    let error = match Client::connect(address.clone(), config).await {
+        Ok(client) => return Ok(client),
+        Err(error) => error,
+    };
+
+    if let ClientError::ConnectionLost { address, .. } | ClientError::Frame { address, .. } = &error
+        && let Some(other) = NotOuzel::detect(&address.to_string(), login.security()?).await
+    {
+        return Err(other.into());
+    }
+    Err(match error {
         ClientError::Connect { reason, .. } => anyhow!(
             "cannot connect to {target}: {reason}; start a broker with `ouzel serve`, or specify another one with \
              --bootstrap"
@@ -183,6 +199,36 @@ async fn open(target: &Target, config: ClientConfig) -> Result<Client> {
         ClientError::Login { .. } => anyhow!("{error}; {}", login_remedy(login)),
         error => anyhow!("{error} (the address is from {source})"),
     })
+}
+
+/// The error for a broker that speaks Kafka's protocol, but not ouzel's own.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{address} is Apache Kafka or another Kafka-compatible broker, not ouzel, and this command only works with ouzel; \
+     you can measure that broker with `ouzel bench -b {address}`, copy it to ouzel with \
+     `ouzel mirror run --source {address}`, and check the copy with `ouzel migration check --source {address}`"
+)]
+pub(crate) struct NotOuzel {
+    address: Address,
+}
+
+impl NotOuzel {
+    /// Asks a server that has closed a connection whether it is such a broker.
+    pub(crate) async fn detect(address: &str, security: ClientSecurity) -> Option<NotOuzel> {
+        let address = Address::parse(address).ok()?;
+        // Kafka lists its APIs before the login, so there is no need to send it credentials that are meant for ouzel.
+        let config = client_config(security.login(None));
+        let is_other = async {
+            // ouzel also responds to Kafka's protocol, and may only have been restarting or busy the first time.
+            OpenKafkaStream::connect(&address, &config).await.is_ok()
+                && matches!(
+                    OpenStream::connect(&address, &config).await,
+                    Err(ClientError::ConnectionLost { .. } | ClientError::Frame { .. })
+                )
+        };
+        let is_other = tokio::time::timeout(DETECT_TIMEOUT, is_other).await.ok()?;
+        is_other.then_some(NotOuzel { address })
+    }
 }
 
 /// Returns the settings of a command's client.

@@ -100,6 +100,7 @@ pub(crate) fn print_note(text: &str) {
 
 /// Prints a warning on stderr. With `--json`, programs expect nothing but JSON there.
 pub(crate) fn warn(warning: &str, json: bool) {
+    let warning = crate::refusal::without_request_names(warning);
     print_note(&if json {
         serde_json::json!({ "warning": warning }).to_string()
     } else {

@@ -1,7 +1,10 @@
 //! Reports errors: one line on stderr, and an exit code that is not 0. This module owns the form of the line, and never
 //! decides which command fails. Runs on the CLI's main thread, last.
 
+mod habits;
 mod remedy;
+mod request_names;
+mod suggestion;
 mod usage;
 
 use std::ffi::OsString;
@@ -11,13 +14,15 @@ use std::process::ExitCode;
 use clap::Command;
 use clap::error::{Error as ClapError, ErrorKind as ClapErrorKind};
 use ouzel_admin_api::client::HttpError;
-use ouzel_client::{ClientError, MissingPart};
+use ouzel_client::{ClientError, ClientSecurity, MissingPart};
 use serde_json::json;
 
+use crate::connect::{NotOuzel, block_on};
 use crate::output::{StdoutClosed, print_note};
 use crate::urls;
 
 pub(crate) use remedy::{LOGIN_FLAGS, explained};
+pub(crate) use request_names::without_request_names;
 
 /// Exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;
@@ -25,12 +30,18 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_FAILURE: u8 = 1;
 
 /// Prints the error of a failed command. If the reader of stdout has gone away, that is no error.
-pub(crate) fn report(error: &anyhow::Error, json: bool) -> ExitCode {
+pub(crate) fn report(error: &anyhow::Error, words: &[OsString], json: bool) -> ExitCode {
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
     if !error.is::<Reported>() {
-        print_error(&said_once(error), json);
+        let mut said = other_broker_as_admin_port(error).map_or_else(|| said_once(error), |other| other.to_string());
+        if let Some(question) = suggestion::for_failure(words, &said) {
+            // The usual remedies would only mislead.
+            said.truncate(said.find("; ").unwrap_or(said.len()));
+            said = format!("{said}; {question}");
+        }
+        print_error(&said, json);
     }
     ExitCode::from(EXIT_FAILURE)
 }
@@ -48,6 +59,12 @@ impl std::fmt::Display for Reported {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("the output describes a failure")
     }
+}
+
+/// Returns the real problem if the admin port has closed the connection because it is another broker's Kafka port.
+fn other_broker_as_admin_port(error: &anyhow::Error) -> Option<NotOuzel> {
+    let Some(HttpError::Broken { address, .. }) = error.downcast_ref() else { return None };
+    block_on(async { Ok(NotOuzel::detect(address, ClientSecurity::default()).await) }).ok()?
 }
 
 /// Joins the error and its causes. Leaves out a cause if an error above quotes it already.
@@ -100,7 +117,7 @@ pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
 }
 
 fn print_error(text: &str, json: bool) {
-    let text = urls::hide_in_text(text.strip_prefix("error: ").unwrap_or(text));
+    let text = without_request_names(&urls::hide_in_text(text.strip_prefix("error: ").unwrap_or(text)));
     let line = text.split('\n').map(str::trim).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ");
     print_note(&if json { json!({ "error": line }).to_string() } else { format!("error: {line}") });
 }

@@ -21,4 +21,4 @@ pub(crate) use client::{ADMIN_PORT_REMEDY, Registry, Settings, VersionChoice, Ve
 pub(crate) use copy::{Copier, CopyOptions, CopyReport, Interrupted};
 pub(crate) use import_mode::ImportMode;
 pub(crate) use missing::{existing_history, existing_version, suggestion};
-pub(crate) use rejection::status_of;
+pub(crate) use rejection::{is_invalid_schema, status_of};

@@ -7,6 +7,7 @@ use std::fmt;
 use std::net::Ipv6Addr;
 
 use anyhow::{Result, bail, ensure};
+use ouzel_client::Address;
 
 use crate::environment::variable;
 use crate::login::LoginArgs;
@@ -102,6 +103,7 @@ impl SelectedCluster {
     pub(crate) fn brokers(&self) -> Result<Target> {
         let Self { bootstrap, admin, source, login } = self.clone();
         if let Some(address) = bootstrap {
+            check_addresses(&address, &source.of_bootstrap())?;
             return Ok(Target { address, admin, source, login });
         }
 
@@ -180,14 +182,31 @@ impl fmt::Display for Target {
     }
 }
 
-/// Adds `port` to each host in a comma-separated list that has none.
+/// Adds `port` to each host in a comma-separated list that has none. Also removes the `PLAINTEXT://` that Kafka's
+/// listeners start with.
 pub(crate) fn with_port(addresses: &str, port: u16) -> String {
-    let complete = |text: &str| match text.trim() {
+    let complete = |text: &str| match text.trim().trim_start_matches("PLAINTEXT://").trim_start_matches("plaintext://")
+    {
         host if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}"),
         host if host.ends_with(']') || !(host.is_empty() || host.contains(':')) => format!("{host}:{port}"),
         address => address.to_owned(),
     };
     addresses.split(',').map(complete).collect::<Vec<_>>().join(",")
+}
+
+/// Fails unless a list from [`with_port`] has only valid addresses. `setting` is where the list came from.
+pub(crate) fn check_addresses(addresses: &str, setting: &str) -> Result<()> {
+    for address in addresses.split(',').filter(|address| !address.is_empty()) {
+        // Ignoring a prefix such as SSL:// would connect without the TLS that it asks for.
+        if let Some((scheme, _)) = address.split_once("://") {
+            bail!(
+                "{address} (from {setting}) is not HOST:PORT; leave out {scheme}://, and set TLS and credentials \
+                 separately (see `ouzel profile set --help`)"
+            );
+        }
+        ensure!(Address::parse(address).is_ok(), "{address} (from {setting}) is not HOST:PORT, such as {LOCAL_KAFKA}");
+    }
+    Ok(())
 }
 
 /// Returns the credentials for a profile given with `--profile`, which takes precedence over the environment.

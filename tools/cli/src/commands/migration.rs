@@ -16,7 +16,7 @@ use crate::connect::BrokerArgs;
 use crate::output::{print_json, print_line, print_note};
 use crate::printable::printable;
 use crate::profile;
-use crate::target::{KAFKA_PORT, with_port};
+use crate::target::{KAFKA_PORT, check_addresses, with_port};
 use crate::units::human_bytes;
 
 /// Findings of one kind in the text. JSON has all.
@@ -95,6 +95,7 @@ impl SourceArgs {
         let (stored, login) = self.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
         let named = self.source.clone().or(stored).context("the source profile has no address; add --source")?;
         let bootstrap = with_port(&named, KAFKA_PORT);
+        check_addresses(&bootstrap, if self.source.is_some() { "--source" } else { "--source-profile" })?;
         let security = login.security().context("the source profile has no usable credentials")?;
         Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
     }

@@ -22,8 +22,8 @@ impl Rejection {
         let message: String = message.trim_end_matches('.').chars().take(CHARACTERS_MAX).collect();
         // Every command that can get this advice has the flag.
         let message = message.replace("set force=true", "add --force");
-        let origin = url.map(|url| format!(" from {url}")).unwrap_or_default();
-        Rejection { status, code: Some(code), message: format!("{message} (error {code}{origin})") }
+        let origin = url.map(|url| format!(" (response from {url})")).unwrap_or_default();
+        Rejection { status, code: Some(code), message: format!("{message}{origin}") }
     }
 
     pub(super) fn without_code(status: StatusCode, message: String) -> Rejection {
@@ -34,6 +34,11 @@ impl Rejection {
 /// Returns the HTTP status if the error is a registry's response.
 pub(crate) fn status_of(error: &anyhow::Error) -> Option<StatusCode> {
     error.downcast_ref::<Rejection>().map(|rejection| rejection.status)
+}
+
+/// Returns whether a registry has rejected a schema as invalid.
+pub(crate) fn is_invalid_schema(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Rejection>().is_some_and(|rejection| rejection.code == Some(42201))
 }
 
 /// Returns `None` if the registry says that a subject, a version, a schema or a setting does not exist. A plain 404

@@ -104,9 +104,20 @@ impl UrlClient {
             Ok(error) if error.error_code != 404 => {
                 return Rejection::with_code(status, error.error_code, &error.message, Some(self.name.as_str()));
             }
+            _ if status.is_server_error() => "check that the registry is running, and try again".to_owned(),
             _ => "check that this is the URL of a schema registry, including any path prefix".to_owned(),
         };
-        Rejection::without_code(status, format!("{} responded with {status}; {remedy}", self.name))
+        let problem = match status {
+            StatusCode::UNAUTHORIZED => "requires authentication",
+            StatusCode::FORBIDDEN => "denied access",
+            StatusCode::NOT_FOUND => "has no schema registry",
+            StatusCode::UPGRADE_REQUIRED => "requires TLS",
+            StatusCode::TOO_MANY_REQUESTS => "is limiting the rate of requests",
+            _ if status.is_redirection() => "redirects to another URL",
+            _ if status.is_server_error() => "is unavailable",
+            _ => "rejected the request",
+        };
+        Rejection::without_code(status, format!("{} {problem}; {remedy}", self.name))
     }
 }
 

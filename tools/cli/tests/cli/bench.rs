@@ -280,7 +280,7 @@ fn a_failed_or_interrupted_run_says_so_and_leaves_no_topic() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
     for (flags, words) in [
-        ("--replication-factor 3", &["CreateTopics", "lower --replication-factor"][..]),
+        ("--replication-factor 3", &["replication factor", "lower --replication-factor"][..]),
         ("--config max.message.bytes=100", &["errors; the first", "lower --batch-bytes"]),
         ("--target a=127.0.0.1:1", &["target a", "cannot connect"]),
         ("--config b:flush.messages=1", &["--config", "unknown target: b"]),

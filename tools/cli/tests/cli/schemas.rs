@@ -74,7 +74,7 @@ fn check_explains_each_difference_and_words_other_failures_differently() {
         ("orders-value absent.avsc".to_owned(), "cannot read"),
         ("orders-value -".to_owned(), "--type"),
         ("orders-value good.avsc --version 7".to_owned(), "no version 7"),
-        (format!("orders-value good.avsc --registry {}/wrong", node.url), "404"),
+        (format!("orders-value good.avsc --registry {}/wrong", node.url), "has no schema registry"),
     ] {
         assert_refused(&node.run(&format!("schema check {line}")), &["error: cannot check", reason]);
     }

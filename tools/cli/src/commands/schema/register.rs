@@ -13,7 +13,9 @@ use super::args::{CheckArgs, ReferenceChoice, RegisterArgs, RegistryArgs, Schema
 use crate::interrupt::Signals;
 use crate::output::{print_json, print_line, warn};
 use crate::printable::printable;
-use crate::registry::{ImportMode, Registry, VersionChoice, existing_version, status_of, suggestion};
+use crate::registry::{
+    ImportMode, Registry, VersionChoice, existing_version, is_invalid_schema, status_of, suggestion,
+};
 
 /// The result of a check, and whether there was anything to check against.
 struct CheckResult {
@@ -100,7 +102,7 @@ async fn import(registry: &Registry, subject: &str, schema: &SchemaRequest, forc
 /// Names the flag that may fix an invalid schema, which the registry cannot know.
 fn with_hint(error: anyhow::Error, args: &SchemaFileArgs) -> anyhow::Error {
     let message = format!("{error:#}");
-    if !message.contains("(error 42201") {
+    if !is_invalid_schema(&error) {
         return error;
     }
     if message.contains("add a reference") || message.contains("`references`") {
