@@ -13,6 +13,20 @@ use crate::states::{PartitionState, TopicHealth};
 pub struct Topics {
     pub topics: Vec<ListedTopic>,
     pub left_out: usize,
+    /// Null unless the user may create topics.
+    #[serde(default)]
+    pub defaults: Option<TopicDefaults>,
+}
+
+/// What a new topic gets unless the request says otherwise.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct TopicDefaults {
+    pub partitions: u64,
+    pub replication_factor: u16,
+    /// The highest replication factor for which the cluster has enough nodes.
+    pub replication_factor_max: u16,
+    /// Empty unless the user may describe the cluster's settings.
+    pub configs: BTreeMap<String, String>,
 }
 
 /// A topic in a list.
@@ -51,6 +65,22 @@ pub struct TopicSummary {
     /// The size of the records in the bucket.
     #[serde(default)]
     pub remote_bytes: u64,
+    pub bytes_in_per_s: Option<f64>,
+    pub records_in_per_s: Option<f64>,
+    pub bytes_out_per_s: Option<f64>,
+}
+
+/// A topic's traffic over the last hour, oldest sample first.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicHistory {
+    pub every_ms: u64,
+    pub samples: Vec<TopicSample>,
+}
+
+/// A topic's rates during two seconds shortly before `at_ms`, or null if they are unknown.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TopicSample {
+    pub at_ms: u64,
     pub bytes_in_per_s: Option<f64>,
     pub records_in_per_s: Option<f64>,
     pub bytes_out_per_s: Option<f64>,
@@ -127,6 +157,8 @@ pub struct NewTopic {
     pub topic: String,
     #[serde(default)]
     pub partitions: u32,
+    #[serde(default)]
+    pub replication_factor: u16,
     #[serde(default)]
     pub configs: BTreeMap<String, String>,
 }

@@ -32,14 +32,14 @@ pub(super) async fn create(
     client: HttpClient,
     body: JsonBody<api::NewTopic>,
 ) -> Result<Created<api::TopicCreated>, HttpError> {
-    let api::NewTopic { topic, partitions, configs } = body.parse("create a topic")?;
+    let api::NewTopic { topic, partitions, replication_factor, configs } = body.parse("create a topic")?;
     client.authorizer.check_cluster_or_topic(Operation::Create, &topic)?;
     let topic_id = TopicId(rand::random::<u128>().max(1));
     let command = Command::CreateTopic {
         name: topic.clone(),
         topic_id,
         partitions,
-        replication_factor: 0,
+        replication_factor,
         configs: configs.into_iter().collect(),
         holder: Holder::UNKNOWN,
     };

@@ -7,7 +7,10 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use ouzel_admin_api as api;
 use ouzel_broker::admin::{LogQuery, LogSource};
-use ouzel_broker_core::{ConfigOrigin, MetadataImage, Topic};
+use ouzel_broker_core::access::Resource;
+use ouzel_broker_core::limits::REPLICATION_FACTOR_MAX;
+use ouzel_broker_core::{ClusterKey, ConfigOrigin, MetadataImage, Topic};
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::native::{TopicHealth, TopicState};
 
 use super::gate::HttpClient;
@@ -30,7 +33,20 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
     };
     let topics: Vec<_> = health.topics.iter().take(ADMIN_ROW_COUNT_MAX).map(row).collect();
     let left_out = health.topics.len() - topics.len();
-    Ok(Json(api::Topics { topics, left_out }))
+    let defaults = client.authorizer.may_create_topics().then(|| defaults(&view.image, &client));
+    Ok(Json(api::Topics { topics, left_out, defaults }))
+}
+
+fn defaults(image: &MetadataImage, client: &HttpClient) -> api::TopicDefaults {
+    let sees_settings = client.authorizer.allows(Operation::DescribeConfigs, Resource::CLUSTER);
+    let entries = if sees_settings { image.topic_defaults().describe() } else { Vec::new() };
+    let factor_max = (1..=REPLICATION_FACTOR_MAX).rfind(|factor| image.replication_factor("", *factor).is_ok());
+    api::TopicDefaults {
+        partitions: image.setting(ClusterKey::Partitions),
+        replication_factor: image.replication_factor_default(),
+        replication_factor_max: factor_max.unwrap_or(1),
+        configs: entries.into_iter().map(|entry| (entry.key.to_owned(), entry.value)).collect(),
+    }
 }
 
 pub(super) async fn describe(
