@@ -33,20 +33,28 @@ def test_only_the_right_password_logs_in_and_no_script_reads_the_session(console
 
 def test_a_user_gets_a_role_and_an_acl_is_added_and_deleted(console, browser):
     browser.click("#nav a[href='#/access']")
-    browser.click("#user summary")
+    browser.click("#user")
+    browser.type("#user-name", USER)
+    browser.type("#user-password", "a first password")
+    browser.click("dialog .main")
+    browser.see(f"Created user {USER}.")
+    browser.see("SCRAM-SHA-256, SCRAM-SHA-512")
+    browser.click("#password")
     browser.type("#user-name", USER)
     browser.type("#user-password", PASSWORD)
-    browser.click("#user button.main")
-    browser.see("SCRAM-SHA-256, SCRAM-SHA-512")
-    browser.click("#preset summary")
+    browser.click("dialog .main")
+    browser.see(f"Changed the password for {USER}.")
+    browser.click("#preset")
     browser.type("#preset-user", USER)
     browser.type("#preset-topics", "ord*")
-    browser.click("#preset button")
+    browser.click("dialog .main")
+    browser.see("Granted the producer role")
     browser.see("topic prefix ord")
-    browser.click("#acl summary")
+    browser.click("#acl")
     browser.type("#acl-user", "*")
     browser.type("#acl-name", "salaries")
-    browser.click("#acl button")
+    browser.click("dialog .main")
+    browser.see("Added the ACL.")
     browser.see("topic salaries")
     browser.screenshot("access")
     delete(console, "the ACL “allow User:* read on topic salaries")
@@ -78,7 +86,7 @@ def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
     log_in(console, USER, PASSWORD)
     browser.see("orders")
     assert "salaries" not in browser.find("main").text, "the other topic is hidden"
-    assert browser.find("#nav").text.split() == ["Topics", "Schemas", "Groups", "Transactions"], (
+    assert browser.find("#nav").text.split() == ["Topics", "Schemas", "Groups", "Queues", "Transactions"], (
         "the pages of the cluster are hidden"
     )
     page(console, "topics/salaries")
@@ -86,7 +94,10 @@ def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
 
 
 def test_a_producer_is_offered_only_its_own_actions(console, browser):
-    assert offered(console, "topics", "orders") == ["Create a topic"]
+    assert offered(console, "topics", "orders") == ["Create topic"]
+    browser.click("#create")
+    browser.find("dialog")
+    assert console.texts("#create-retention :checked") == ["cluster default"], "the cluster's settings stay hidden"
     assert offered(console, "topics/orders", "End offset") == ["Produce a message"]
     assert "Messages" not in console.texts(".tabs a")
     browser.screenshot("producer")
@@ -109,7 +120,7 @@ def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, brows
         ("topics/salaries/partitions", "End offset"),
         ("topics/salaries/settings", "retention.ms"),
         ("groups/payroll", "Assignor"),
-        ("groups/payroll/settings", "ouzel.share.order"),
+        ("groups/payroll/settings", "consumer.session.timeout.ms"),
         ("configuration", "num.partitions"),
         ("access", "SCRAM"),
         ("quotas", "user batch"),
@@ -119,7 +130,7 @@ def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, brows
     ouzel(console, "acl", "add", "--user", USER, "--operation", "alter-configs", "--cluster")
     browser.see("Add a quota")
     ouzel(console, "acl", "add", "--user", USER, "--operation", "delete", "--topic", "salaries")
-    assert offered(console, "topics/salaries/partitions", "End offset") == ["Empty this topic", "Delete this topic"]
+    assert offered(console, "topics/salaries/partitions", "End offset") == ["Empty topic", "Delete topic"]
 
 
 def test_the_session_of_a_deleted_user_ends(console, browser):
@@ -139,7 +150,7 @@ def offered(console, hash_, text):
     """Returns the changes that a page offers, once it shows the text."""
     page(console, hash_)
     console.browser.see(text)
-    return console.texts(".panel:has(form):not([hidden], [hidden] *) summary, td button, .heading button:not([hidden])")
+    return console.texts(".actions button:not([hidden]), td button, #produce")
 
 
 def log_in(console, user, password):

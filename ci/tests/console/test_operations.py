@@ -71,12 +71,12 @@ def test_a_topic_is_emptied_unless_it_is_compacted(console, broker):
     empty(console, "scratch", "The topic was emptied.")
     assert console.texts(".facts dd")[0] == "0", "the page counts no deleted records"
     assert broker.run("consume", "scratch", "--from", "earliest", "-e") == ""
-    assert console.browser.run("return document.querySelector('#empty button').disabled"), (
-        "a second click deletes nothing"
-    )
 
     broker.run("topic", "alter", "scratch", "--config", "cleanup.policy=compact")
     empty(console, "scratch", "It is compacted")
+    assert console.browser.run("return document.querySelector('dialog .danger').disabled"), (
+        "a second click deletes nothing"
+    )
 
 
 def test_a_transaction_goes_on_after_its_topic_is_emptied(console, broker):
@@ -145,7 +145,7 @@ def test_a_topic_setting_that_deletes_records_needs_consent(console, browser, br
     browser.act("Change retention.ms")
     browser.type("#setting-value", "30" + ENTER)
     assert "Topic doomed will lose about 50 of its 50 records" in browser.confirm()
-    browser.see("30 ms\ttopic")
+    console.setting("retention.ms", "30 ms", "topicdefault: 7 d")
     broker.run("topic", "delete", "doomed")
 
 
@@ -224,7 +224,7 @@ def fill(node, topic):
 
 def empty(console, topic, outcome):
     console.page(f"topics/{topic}/partitions", "End offset")
-    console.browser.run("document.querySelector('#empty').open = true")
+    console.browser.click("#empty")
     console.browser.type("#empty-name", topic + ENTER)
     console.browser.see(outcome)
 

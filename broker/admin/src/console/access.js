@@ -1,9 +1,9 @@
-// Users and ACLs: the Access page with its forms, and a topic's ACLs tab.
+// Users and ACLs: the Access page with its dialogs, and a topic's ACLs tab.
 
 import { change, get } from "./api.js";
 import { badge, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { count } from "./format.js";
-import { form, panel } from "./forms.js";
+import { announce, dialog, pageButton } from "./forms.js";
 import { mayOnCluster, permissions } from "./permissions.js";
 import { table } from "./table.js";
 import { topicPage } from "./topics.js";
@@ -23,7 +23,7 @@ const ACL_COLUMNS = [
 ];
 
 export function access() {
-  const [users, acls, said] = [pending("users"), pending("ACLs"), el("div", { "aria-live": "polite" })];
+  const [users, acls] = [pending("users"), pending("ACLs")];
   const mayChange = permissions.session.may_grant;
   const refresh = async () => {
     const known = await Promise.all([get("users"), get("acls")]);
@@ -33,19 +33,23 @@ export function access() {
   const changed = async (sentence, ...request) => {
     await change(...request);
     await refresh();
-    return notice("good", sentence);
+    announce(notice("good", sentence));
   };
   const deleter = (subject, effect, ...request) => {
     const onclick = async () => {
       if (!confirm(`Delete ${subject}? ${effect}`)) return;
-      fill(said, await changed(`Deleted ${subject}.`, "DELETE", ...request).catch(failure));
+      await changed(`Deleted ${subject}.`, "DELETE", ...request).catch((refusal) => announce(failure(refusal)));
     };
     return mayChange && el("button", { class: "small", "aria-label": `Delete ${subject}`, "data-key": subject, onclick }, "Delete");
   };
-  const node = el("div", {}, said,
-    el("h2", {}, "Users"), mayChange && userForm(changed), users,
-    el("h2", {}, "ACLs"), mayChange && [presetForm(changed), aclForm(changed)], acls);
-  return { title: "Access", node, refresh, every_ms: EVERY_MS };
+  const actions = mayChange && [
+    pageButton("user", "Create user", () => createUser(changed), "main"),
+    pageButton("password", "Change password", () => changePassword(changed)),
+    pageButton("preset", "Grant a role", () => grantRole(changed)),
+    pageButton("acl", "Add an ACL", () => addAcl(changed)),
+  ];
+  const node = el("div", {}, el("h2", {}, "Users"), users, el("h2", {}, "ACLs"), acls);
+  return { title: "Access", actions, node, refresh, every_ms: EVERY_MS };
 }
 
 /** Returns the tab that lists the ACLs that apply to a topic. */
@@ -129,22 +133,21 @@ function principal({ value }) {
   return `User:${value.trim().replace(/^User:/, "")}`;
 }
 
-function userForm(changed) {
-  const [name, secret] = [input("user-name"), input("user-password", { type: "password", autocomplete: "new-password" })];
-  const send = async (button) => {
-    const [user, password] = [name.value.trim(), secret.value];
-    const outcome = await (button?.id === "user-change"
-      ? changed(`Changed the password for ${user}.`, "PATCH", ["users", user], { password })
-      : changed(`Created user ${user}.`, "POST", ["users"], { user, password }));
-    secret.value = "";
-    return outcome;
-  };
-  return panel("user", "Create a user or change a password", form(send,
-    field("Name", name), field("Password", secret, "changing it closes the user's connections and logs them out"),
-    el("div", { class: "buttons" }, el("button", { class: "main" }, "Create user"), el("button", { id: "user-change" }, "Change password"))));
+function createUser(changed) {
+  userDialog("Create user", null, (user, password) => changed(`Created user ${user}.`, "POST", ["users"], { user, password }));
 }
 
-function presetForm(changed) {
+function changePassword(changed) {
+  userDialog("Change password", "changing it closes the user's connections and logs them out",
+    (user, password) => changed(`Changed the password for ${user}.`, "PATCH", ["users", user], { password }));
+}
+
+function userDialog(title, hint, save) {
+  const [name, secret] = [input("user-name"), input("user-password", { type: "password", autocomplete: "new-password" })];
+  dialog(title, () => save(name.value.trim(), secret.value), [field("Name", name), field("Password", secret, hint)], el("button", { class: "main" }, title));
+}
+
+function grantRole(changed) {
   const [user, role] = [input("preset-user"), select(PRESETS, { id: "preset-role" })];
   const [topics, groups] = ["topics", "groups"].map((kind) => input(`preset-${kind}`, { required: false }));
   const patterns = ({ value }) => value.split(/\s+/).filter(Boolean).map(pattern);
@@ -153,12 +156,12 @@ function presetForm(changed) {
     if (role.value === "consumer" && preset.groups.length === 0) throw new Error("Enter at least one group for the consumer.");
     return changed(`Granted the ${role.value} role to ${preset.principal}.`, "POST", ["acls"], { preset });
   };
-  return panel("preset", "Grant a role", form(send,
+  dialog("Grant a role", send, [
     field("User", user), field("Role", role), field("Topics", topics, NAMES_HINT), field("Groups", groups, "not needed for producers"),
-    el("button", { class: "main" }, "Add ACLs")));
+  ], el("button", { class: "main" }, "Add ACLs"));
 }
 
-function aclForm(changed) {
+function addAcl(changed) {
   const [user, named, host] = [input("acl-user"), input("acl-name"), input("acl-host", { value: "*" })];
   const choice = (id, words, more) => select(words.map((word) => [word]), { id, ...more });
   const [permission, operation] = [choice("acl-permission", ["allow", "deny"]), choice("acl-operation", OPERATIONS)];
@@ -170,8 +173,8 @@ function aclForm(changed) {
       resource_type: kind.value, pattern_type, name, host: host.value.trim() };
     return changed("Added the ACL.", "POST", ["acls"], { acls: [acl] });
   };
-  return panel("acl", "Add an ACL", form(send,
+  dialog("Add an ACL", send, el("div", { class: "pair" },
     field("User", user, "use * for all users"), field("Permission", permission, "deny takes precedence over allow"), field("Operation", operation),
     field("Resource", kind), field("Name", named, "use orders-* for a prefix, or * for all"), field("Host", host, "an IP address, or * for any host"),
-    el("button", { class: "main" }, "Add ACL")));
+  ), el("button", { class: "main" }, "Add ACL"));
 }

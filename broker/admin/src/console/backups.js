@@ -18,8 +18,8 @@ export function backups() {
   const refresh = async () => {
     try {
       const [{ url }, list] = await Promise.all([get("bucket"), get("backups")]);
-      fill(shown, el("div", { class: "bar" }, mayOnCluster("alter") && button, el("p", { class: "quiet" }, "Bucket: ", el("code", {}, url))),
-        listOf(list), restoreHelp(url));
+      fill(shown, el("p", { class: "quiet" }, "Bucket: ", el("code", {}, url)), listOf(list), restoreHelp(url));
+      button.hidden = !mayOnCluster("alter");
     } catch (refusal) {
       if (refusal.status !== 404) throw refusal;
       fill(shown, empty("This cluster has no backups, because no bucket is configured.", "To get continuous backups, restart every node with ",
@@ -44,9 +44,9 @@ export function backups() {
     fill(said, await create().catch(failure));
     button.disabled = false;
   };
-  const button = el("button", { type: "button", id: "back-up", "data-key": "back up", onclick }, "Back up now");
+  const button = el("button", { type: "button", class: "main", id: "back-up", hidden: true, onclick }, "Back up now");
 
-  return { title: "Backups", node: el("div", {}, said, shown), refresh, every_ms: REFRESH_MS, end: () => { isOpen = false; } };
+  return { title: "Backups", actions: [button], node: el("div", {}, said, shown), refresh, every_ms: REFRESH_MS, end: () => { isOpen = false; } };
 }
 
 function listOf({ backups: all, left_out }) {
@@ -66,6 +66,7 @@ function listOf({ backups: all, left_out }) {
       optional("Tiered", "tiered_bytes", bytes),
       { name: "State", kind: "prose", of: stateOf },
     ], all),
+    el("p", { class: "hint" }, "The counts include internal topics. A backup consists of its own packs, and of the records that it shares with tiered storage."),
     left_out > 0 && notice("", `${counted(left_out, "older backup")} not shown.`, "Run `ouzel backup list` to see all of them."),
   ];
 }

@@ -2,13 +2,14 @@
 
 import { EVERY_MS, get } from "./api.js";
 import { action, badge, el, empty, fill, notice, pending, warningNotices, withCode } from "./dom.js";
+import { announce } from "./forms.js";
 import { mayOnCluster } from "./permissions.js";
-import { editSetting, saveSettings, withUnit } from "./settings.js";
+import { readable } from "./setting_values.js";
+import { editSetting, saveSettings } from "./settings.js";
 import { table, textFilter } from "./table.js";
 
 export function configuration() {
   const list = pending("settings");
-  const said = el("div", { role: "status" });
   let known = null;
 
   const isShown = ({ key, source }) => filter.matches(key) && (!differing.checked || source !== "default");
@@ -22,12 +23,12 @@ export function configuration() {
 
   const edit = (setting) => editSetting(setting, known.changed.includes(setting.key) && "Remove override", async (configs) => {
     const { partial_failure } = await saveSettings(["configuration"], configs);
-    fill(said, notice("good", `Updated ${setting.key}.`, partial_failure));
+    announce(notice("good", `Updated ${setting.key}.`, partial_failure));
     await refresh();
   });
 
   const bar = el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, differing, " Hide defaults"));
-  return { title: "Configuration", node: el("div", {}, bar, said, list), refresh, every_ms: EVERY_MS };
+  return { title: "Configuration", node: el("div", {}, bar, list), refresh, every_ms: EVERY_MS };
 }
 
 function listsOf(settings, changeable, edit) {
@@ -56,4 +57,10 @@ function listOf(title, settings, edit) {
 
 function described({ explain, range, default: unset, why }) {
   return [withCode(`${explain}. `), el("div", { class: "hint" }, withCode(`Valid values: ${range}. Default: ${unset || "none"} (${why}).`))];
+}
+
+/** Returns a value. A size or a time also gets its unit. */
+function withUnit(key, value) {
+  const text = value && readable(key, value);
+  return [el("code", {}, value), text !== value && [" ", el("span", { class: "hint unit" }, text)]];
 }

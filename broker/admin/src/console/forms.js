@@ -1,7 +1,37 @@
-// Forms that change something. Each shows its outcome, and cannot be sent twice at once.
+// The buttons, dialogs and forms that change something. Each form shows its outcome, and cannot be sent twice at once.
 
 import { change } from "./api.js";
-import { el, failure, field, fill } from "./dom.js";
+import { el, failure, field, fill, notice } from "./dom.js";
+
+/** The result of the last action. `main.js` shows it below the title, and clears it when the reader leaves the page. */
+export const outcome = el("div", { id: "outcome", role: "status" });
+
+/** Shows the result of an action at the top of the page. */
+export function announce(...nodes) {
+  fill(outcome, nodes);
+}
+
+/** Goes to a page, and shows the result of an action there. */
+export function announceAt(hash, ...nodes) {
+  if (location.hash === hash) return announce(nodes);
+  addEventListener("hashchange", () => announce(nodes), { once: true });
+  location.hash = hash;
+}
+
+/**
+ * Returns a button for the `actions` of a page, which calls `open`. `kind` is "main" for the page's primary action,
+ * which comes first, and "destructive" for those that come last.
+ */
+export function pageButton(id, text, open, kind = "") {
+  const onclick = async () => {
+    try {
+      await open();
+    } catch (refusal) {
+      announce(failure(refusal));
+    }
+  };
+  return el("button", { type: "button", id, class: kind, "aria-haspopup": "dialog", onclick }, text);
+}
 
 /** Returns a form that calls `send` with the pressed button, and shows the returned nodes or the refusal. */
 export function form(send, ...children) {
@@ -13,48 +43,72 @@ export function form(send, ...children) {
     fill(said, el("p", { class: "quiet" }, "Waiting for the broker…"));
     fill(said, await send(event.submitter).catch(failure));
     node.classList.remove("sending");
+    said.scrollIntoView({ block: "nearest" });
   };
   const node = el("form", { class: "form", onsubmit }, children, said);
   return node;
 }
 
-/** Returns a box that is closed at first. */
+/** Returns a box for secondary information, which is closed at first. */
 export function panel(id, title, ...children) {
   return el("details", { class: "panel", id }, el("summary", {}, title), children);
 }
 
 /** Opens a form in a dialog. The dialog closes when `send` has returned nothing to show. */
 export function dialog(title, send, content, ...buttons) {
+  const { key } = document.activeElement.dataset;
+  const submit = async (button) => {
+    try {
+      const shown = await send(button);
+      if (!shown) return node.close();
+      cancel.textContent = "Close";
+      return shown;
+    } catch (refusal) {
+      // The reader may have closed the dialog while it was waiting.
+      if (!node.open) announce(failure(refusal));
+      throw refusal;
+    }
+  };
+  const onclose = () => {
+    node.remove();
+    // The browser returns the focus to the button that opened the dialog, but a refresh may have replaced that button.
+    if (key) document.querySelector(`[data-key="${CSS.escape(key)}"]`)?.focus();
+  };
   const cancel = el("button", { type: "button", onclick: () => node.close() }, buttons.some(Boolean) ? "Cancel" : "Close");
-  const node = el("dialog", { "aria-label": title, onclose: () => node.remove() },
-    form(async (button) => (await send(button)) ?? node.close(), el("h2", {}, title), content, el("div", { class: "buttons" }, buttons, cancel)));
+  const node = el("dialog", { "aria-label": title, onclose },
+    form(submit, el("h2", {}, title), content, el("div", { class: "buttons" }, buttons, cancel)));
 
+  // A second click may arrive while the first one is still loading what its dialog needs.
+  if (document.querySelector("dialog[open]")) return;
   document.getElementById("main").append(node);
   node.showModal();
   node.querySelector("input:focus")?.select();
 }
 
-/** Returns a panel that deletes a topic or a group once the reader has typed its name. */
+/** Returns a button that deletes a topic or a group once the reader has typed its name. */
 export function deletion(kind, name, effect) {
   return irreversible("Delete", kind, name, effect, async () => {
     await change("DELETE", [`${kind}s`, name]);
-    location.hash = `#/${kind}s`;
+    announceAt(location.hash.startsWith("#/queues") ? "#/queues" : `#/${kind}s`, notice("good", `Deleted ${kind} ${name}.`));
   });
 }
 
-/** Returns a panel that calls `send` once the reader has typed the name of a topic or a group. */
+/** Returns a button whose dialog calls `send` once the reader has typed the name of a topic or a group. */
 export function irreversible(verb, kind, name, effect, send) {
   const id = verb.toLowerCase();
-  const button = el("button", { class: "danger", disabled: true }, `${verb} ${kind}`);
-  const oninput = () => { button.disabled = typed.value !== name; };
-  const typed = el("input", { autocomplete: "off", spellcheck: false, id: `${id}-name`, oninput });
-  const sendOnce = () => {
-    typed.value = "";
-    oninput();
-    return send();
+  const open = () => {
+    const button = el("button", { class: "danger", disabled: true }, `${verb} ${kind}`);
+    const oninput = () => { button.disabled = typed.value !== name; };
+    const typed = el("input", { autocomplete: "off", spellcheck: false, id: `${id}-name`, oninput });
+    const sendOnce = () => {
+      typed.value = "";
+      typed.focus();
+      oninput();
+      return send();
+    };
+    dialog(`${verb} ${kind} ${name}`, sendOnce, [el("p", {}, `${effect} This cannot be undone.`), field(`Type the ${kind} name to confirm`, typed)], button);
   };
-  return panel(id, `${verb} this ${kind}`,
-    form(sendOnce, el("p", {}, `${effect} This cannot be undone.`), field(`Type the ${kind} name to confirm`, typed), button));
+  return pageButton(id, `${verb} ${kind}`, open, "destructive");
 }
 
 /** Parses one key=value per line. */

@@ -3,13 +3,12 @@
 import { EVERY_MS, change, get } from "./api.js";
 import { action, el, empty, field, fill, notice, pending } from "./dom.js";
 import { byteRate, count, exactBytes, parseBytes } from "./format.js";
-import { dialog } from "./forms.js";
+import { announce, dialog, pageButton } from "./forms.js";
 import { mayOnCluster } from "./permissions.js";
 import { table } from "./table.js";
 
 export function quotas() {
   const list = pending("quotas");
-  const said = el("div", { role: "status" });
   let known = { quotas: [] };
   const refresh = async () => {
     known = await get("quotas");
@@ -20,13 +19,13 @@ export function quotas() {
   const edit = (listed) => editQuota(listed && quotaOf(clientsOf(listed)), async (clients, rates) => {
     if (!listed && quotaOf(clients)) throw new Error("A quota for these clients already exists. Change that one instead.");
     const { entity } = await change("POST", ["quotas"], { ...clients, ...rates });
-    fill(said, notice("good", `${rates ? "Saved" : "Deleted"} the quota for ${entity}.`));
+    announce(notice("good", `${rates ? "Saved" : "Deleted"} the quota for ${entity}.`));
     await refresh();
   });
 
-  const bar = el("div", { class: "heading" }, el("p", { class: "quiet" }, "Quotas limit throughput per node. If several match a client, the most specific one applies."),
-    mayOnCluster("alter-configs") && el("button", { class: "main", id: "add-quota", onclick: () => edit(null) }, "Add a quota"));
-  return { title: "Quotas", node: el("div", {}, bar, said, list), refresh, every_ms: EVERY_MS };
+  const about = el("p", { class: "quiet" }, "Quotas limit throughput per node. If several match a client, the most specific one applies.");
+  const actions = [mayOnCluster("alter-configs") && pageButton("add-quota", "Add a quota", () => edit(null), "main")];
+  return { title: "Quotas", actions, node: el("div", {}, about, list), refresh, every_ms: EVERY_MS };
 }
 
 function listOf({ quotas: all, left_out }, edit) {

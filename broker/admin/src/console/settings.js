@@ -1,30 +1,91 @@
-// The settings of one topic or group, each with its source and its default, and a dialog to change one.
+// The settings of one topic or group, with the common ones first, and a dialog to change one.
 
-import { change, get, sentence } from "./api.js";
-import { action, badge, el, field, fill, notice, pending, warningNotices, withCode } from "./dom.js";
-import { bytes, seconds } from "./format.js";
-import { dialog } from "./forms.js";
+import { change, get, optional, sentence } from "./api.js";
+import { action, badge, el, empty, field, fill, notice, pending, select, warningNotices, withCode } from "./dom.js";
+import { announce, dialog, panel } from "./forms.js";
 import { groupPage } from "./groups.js";
 import { mayHere } from "./permissions.js";
+import { FOREVER, PRESETS, editable, readable } from "./setting_values.js";
 import { table, textFilter } from "./table.js";
 import { topicPage } from "./topics.js";
 
+/** The common settings with their labels, in the order in which they are shown. */
+const COMMON = new Map([
+  ["retention.ms", "Retention time"],
+  ["retention.bytes", "Retention size"],
+  ["cleanup.policy", "Cleanup policy"],
+  ["max.message.bytes", "Maximum message size"],
+  ["ouzel.durability", "Durability"],
+  ["min.insync.replicas", "Minimum in-sync replicas"],
+  ["compression.type", "Compression"],
+  ["share.delivery.count.limit", "Attempts"],
+  ["share.record.lock.duration.ms", "Lock duration"],
+  ["ouzel.share.retry.backoff.ms", "Retry backoff"],
+  ["errors.deadletterqueue.topic.name", "Dead-letter topic"],
+  ["ouzel.share.order", "Order"],
+  ["ouzel.share.delay.ms", "Delay"],
+  ["consumer.session.timeout.ms", "Session timeout"],
+  ["consumer.heartbeat.interval.ms", "Heartbeat interval"],
+]);
+/** The topic settings that ouzel only stores, so that Kafka's tools keep working. */
+const IGNORED = ["compression.lz4.level", "file.delete.delay.ms", "flush.messages", "flush.ms", "follower.replication.throttled.replicas",
+  "index.interval.bytes", "leader.replication.throttled.replicas", "max.decompressed.message.bytes", "preallocate", "remote.copy.lag.bytes",
+  "remote.copy.lag.ms", "segment.index.bytes", "unclean.leader.election.enable"];
+
 /** Returns the page of a topic or a group. `kind` is one of these two words. */
 export function settings(kind, name) {
-  const [list, said] = [pending("settings"), el("div", { role: "status" })];
+  const [list, ignoredList] = [pending("settings"), el("div")];
+  const ignored = panel("ignored", `Settings that have no effect ${kind === "topic" ? "in ouzel" : "on this type of group"}`, ignoredList);
+  ignored.hidden = true;
   let known = null;
-  const draw = () => known && fill(list, listOf(known.filter(({ key }) => filter.matches(key)), edit));
-  const filter = textFilter("setting name", draw);
+  let hasEffect = null;
+
+  const draw = () => {
+    if (!known) return;
+    const shown = known.filter(({ key }) => filter.matches(key, COMMON.get(key) ?? ""));
+    const { common, changed, other, unused } = Object.groupBy(shown, (setting) => sectionOf(setting, hasEffect));
+    const order = [...COMMON.keys()];
+    common?.sort((a, b) => order.indexOf(a.key) - order.indexOf(b.key));
+
+    const section = (title, rows) => rows && [el("h2", {}, title), tableOf(title, rows, edit)];
+    fill(list, warningNotices(shown.map(({ warning }) => warning)),
+      section("Common settings", common), section("Changed settings", changed), section("Other settings", other),
+      shown.length === 0 && empty("No settings match the filter.", "Try a different name."));
+    ignored.hidden = !unused;
+    fill(ignoredList, unused && tableOf("Settings without effect", unused, edit));
+  };
+  const filter = textFilter("setting name", () => {
+    draw();
+    ignored.open = !list.querySelector("table");
+  });
   const refresh = async () => {
-    known = (await get(`${kind}s`, name, "settings")).settings;
+    const answer = await get(`${kind}s`, name, "settings");
+    hasEffect ??= await effectTest(kind, name);
+    known = answer.settings;
     draw();
   };
   const edit = (setting) => editSetting(setting, setting.source === kind && "Reset to default", async (configs) => {
     const { partial_failure } = await saveSettings([`${kind}s`, name], configs);
-    fill(said, notice("good", `Updated ${setting.key}.`, partial_failure));
+    announce(notice("good", `Updated ${setting.key}.`, partial_failure));
     await refresh();
   });
-  return (kind === "topic" ? topicPage : groupPage)(name, "Settings", refresh, el("div", { class: "bar" }, filter.node), said, list);
+  return (kind === "topic" ? topicPage : groupPage)(name, "Settings", refresh,
+    el("div", { class: "settings" }, el("div", { class: "bar" }, filter.node), list, ignored));
+}
+
+/** Returns a function that says whether a key has an effect on this topic or group. */
+async function effectTest(kind, name) {
+  if (kind === "topic") return (key) => !IGNORED.includes(key);
+
+  // A group that does not exist yet can still become a queue or a consumer group.
+  const group = await optional("groups", name);
+  return (key) => !group || key.startsWith("consumer.") !== (group.kind === "Share");
+}
+
+function sectionOf({ key, source }, hasEffect) {
+  if (!hasEffect(key)) return source === "default" ? "unused" : "changed";
+  if (COMMON.has(key)) return "common";
+  return source === "default" ? "other" : "changed";
 }
 
 /** Changes settings. If the broker says that this deletes data, the reader must agree first. */
@@ -41,30 +102,34 @@ export async function saveSettings(segments, configs) {
 
 /** Opens the dialog of a setting. With a text in `restoreText`, it has a button that saves null. */
 export function editSetting({ key, value, default: unset, explain, range }, restoreText, save) {
-  const input = el("input", { value, autocomplete: "off", spellcheck: false, id: "setting-value" });
+  const words = /^\w+(, \w+)* or \w+$/.test(range) ? range.split(/, | or /) : [];
+  const control = words.includes(value) ? select(words.map((word) => [word]), { id: "setting-value" })
+    : el("input", { autocomplete: "off", spellcheck: false, id: "setting-value" });
+  control.value = editable(value, range);
+
+  const preset = ([suggested, label]) => action(label, label, () => {
+    control.value = editable(suggested, range);
+    control.focus();
+  });
   const restore = restoreText && el("button", { id: "setting-default" }, restoreText);
-  dialog(key, (button) => save({ [key]: button === restore ? null : input.value.trim() }),
-    [el("p", {}, withCode(explain)), field("Value", input, `Valid values: ${range}. Default: ${unset || "none"}.`)], el("button", { class: "main" }, "Save"), restore);
+  dialog(key, (button) => save({ [key]: button === restore ? null : control.value.trim() }), [
+    el("p", {}, withCode(explain)),
+    field("Value", control, `Valid values: ${range.replace(` to ${FOREVER}`, " up")}. Default: ${readable(key, unset)}.`),
+    PRESETS[key] && el("div", { class: "buttons", role: "group", "aria-label": "Suggested values" }, PRESETS[key].map(preset)),
+  ], el("button", { class: "main" }, "Save"), restore);
 }
 
-function listOf(all, edit) {
-  return [warningNotices(all.map(({ warning }) => warning)), table("Settings", [
-    { name: "Setting", kind: "name", of: ({ key }) => el("code", {}, key) },
-    { name: "Value", kind: "name", of: ({ key, value }) => withUnit(key, value) },
-    { name: "Source", kind: "name", of: ({ source }) => (source === "default" ? source : badge(source, "busy")) },
-    { name: "Default", kind: "name", of: (setting) => withUnit(setting.key, setting.default) },
-    { name: "Description", kind: "prose", of: ({ explain }) => el("span", { class: "quiet" }, explain) },
+function tableOf(caption, rows, edit) {
+  const nameOf = ({ key }) => (COMMON.has(key) ? [el("strong", {}, COMMON.get(key)), el("code", { class: "below" }, key)] : el("code", {}, key));
+  const sourceOf = ({ key, value, source, default: unset }) => (source === "default" ? el("span", { class: "quiet" }, source)
+    : [badge(source, "busy"), value !== unset && el("span", { class: "below" }, `default: ${readable(key, unset)}`)]);
+  // The table shows values with their own units.
+  const descriptionOf = ({ explain }) => el("span", { class: "quiet" }, explain.replace(/, in (milliseconds|bytes)|; -1 for no limit/g, ""));
+  return table(caption, [
+    { name: "Setting", of: nameOf },
+    { name: "Value", of: ({ key, value }) => el("strong", { title: value }, readable(key, value)) },
+    { name: "Source", of: sourceOf },
+    { name: "Description", kind: "prose", of: descriptionOf },
     { name: "Action", kind: "action", of: (setting) => mayHere("alter-configs") && action("Change", `Change ${setting.key}`, () => edit(setting)) },
-  ], all.toSorted((a, b) => (a.source === "default") - (b.source === "default")))];
-}
-
-/** Returns a value. A size or a time also gets its unit. */
-export function withUnit(key, value) {
-  const unit = /^\d+$/.test(value) && Number.isSafeInteger(Number(value)) && inUnit(key, Number(value));
-  return [el("code", {}, value), unit && [" ", el("span", { class: "hint unit" }, unit)]];
-}
-
-function inUnit(key, number) {
-  if (/\.ms\b/.test(key)) return number < 1000 ? "ms" : seconds(number / 1000);
-  return /\.bytes\b/.test(key) && number >= 1024 && bytes(number);
+  ], rows);
 }
