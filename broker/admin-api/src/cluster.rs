@@ -17,6 +17,9 @@ pub struct ClusterStatus {
     pub moves: usize,
     pub topics: usize,
     pub partitions: usize,
+    /// How many of the `partitions` belong to internal topics.
+    #[serde(default)]
+    pub internal_partitions: usize,
     pub under_replicated_partitions: u64,
     pub leaderless_partitions: u64,
     /// The first node is the one that responds.
@@ -68,6 +71,9 @@ pub struct Node {
     #[serde(default)]
     pub maintenance: bool,
     pub copies: usize,
+    /// The number of partitions that the node leads, including those of internal topics.
+    #[serde(default)]
+    pub leaders: usize,
     pub rack: Option<String>,
     pub kafka: Option<String>,
     pub native: Option<String>,

@@ -45,6 +45,12 @@ pub struct GroupSummary {
     pub uncommitted_partitions: u64,
     /// Null unless this is a share group.
     pub jobs: Option<Jobs>,
+    /// The rate at which a share group finished jobs in its latest sample. Omitted if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finished_per_s: Option<f64>,
+    /// A share group's dead-letter topic. Omitted if it has none, or if the user may not see the group's settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic: Option<String>,
 }
 
 /// The job counts of a share group, each null if it is unknown. The group's lag is `waiting` plus `locked`.
@@ -64,7 +70,7 @@ pub struct Jobs {
     pub expired: Option<u64>,
 }
 
-/// A group's lag over the last hour, oldest sample first.
+/// A group's lag over the last hour, oldest sample first. Samples are closer together in a node's first minute.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct LagHistory {
     pub every_ms: u64,
@@ -72,11 +78,24 @@ pub struct LagHistory {
 }
 
 /// The lag at one point in time, or null if it was unknown.
-#[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct LagSample {
     pub at_ms: u64,
     pub lag: Option<u64>,
     pub lag_seconds: Option<f64>,
+    /// Omitted unless this is a share group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobs: Option<Box<JobSample>>,
+}
+
+/// A share group's job counts at one point in time, each null if it was unknown.
+#[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
+pub struct JobSample {
+    pub waiting: Option<u64>,
+    pub locked: Option<u64>,
+    pub dead: Option<u64>,
+    /// The jobs that finished per second since the previous sample, derived from the end offsets and the other counts.
+    pub finished_per_s: Option<f64>,
 }
 
 /// A group with its members and offsets.

@@ -164,6 +164,16 @@ pub struct ClusterSample {
     pub missing_nodes: Vec<u32>,
     pub lag: Option<u64>,
     pub lag_seconds: Option<f64>,
+    /// The traffic of each node that has reported. With more than six nodes, only the latest sample has it.
+    pub nodes: Vec<NodeTraffic>,
+}
+
+/// The bytes per second that a node received from its clients and sent to them.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct NodeTraffic {
+    pub node: u32,
+    pub received: f64,
+    pub sent: f64,
 }
 
 /// The cluster's busiest clients, in descending order of traffic.

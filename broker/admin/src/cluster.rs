@@ -34,6 +34,9 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient)
     let others = view.image.members().keys().filter(|node| **node != admin.node);
     let mut nodes = vec![own(&admin, member(&view, &health, admin.node), &responses)];
     nodes.extend(others.map(|node| member(&view, &health, *node)));
+    let leaders = leader_counts(&view);
+    nodes.iter_mut().for_each(|node| node.leaders = leaders.get(&NodeId(node.id)).copied().unwrap_or(0));
+    let internal = view.image.topics().filter(|topic| topic.is_internal());
 
     Ok(Json(api::ClusterStatus {
         health: cluster_health(&health, &client),
@@ -42,12 +45,21 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient)
         moves: view.image.move_count(),
         topics: view.image.topics().count(),
         partitions: view.image.partition_count(),
+        internal_partitions: internal.map(|topic| topic.partitions.len()).sum(),
         under_replicated_partitions: health.total(|topic| topic.under_replicated),
         leaderless_partitions: health.total(|topic| topic.leaderless),
         nodes,
         replica_sets: replica_sets::all(&view).collect(),
         bucket: bucket::of(&admin, &view, responses.first().and_then(|first| first.as_deref().ok())),
     }))
+}
+
+fn leader_counts(view: &View) -> BTreeMap<NodeId, usize> {
+    let mut counts = BTreeMap::new();
+    for leader in view.image.partitions().filter_map(|(_, _, partition)| view.resolve(partition).leader) {
+        *counts.entry(leader).or_default() += 1;
+    }
+    counts
 }
 
 /// Returns the summary with its problems and warnings, and the names of the topics in each state.
@@ -84,6 +96,7 @@ fn member(view: &View, health: &Health, node: NodeId) -> api::Node {
         live: view.leaders.is_live(node),
         maintenance: view.image.is_in_maintenance(node),
         copies: view.image.copy_count(node),
+        leaders: 0,
         rack: view.image.members().get(&node).and_then(|member| member.registration.rack.clone()),
         kafka: view.address(node, ListenerProtocol::Kafka),
         native: view.address(node, ListenerProtocol::Native),

@@ -108,6 +108,11 @@ impl HttpClient {
         self.authorizer.allows(Operation::Describe, Resource::group(group))
     }
 
+    /// Returns whether the client may know the settings of a group.
+    pub(super) fn sees_group_settings(&self, group: &str) -> bool {
+        self.authorizer.allows(Operation::DescribeConfigs, Resource::group(group))
+    }
+
     /// Returns whether the client may know the settings of a topic.
     pub(super) fn sees_settings(&self, topic: &str) -> bool {
         self.authorizer.allows(Operation::DescribeConfigs, Resource::topic(topic))

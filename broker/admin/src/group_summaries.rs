@@ -72,7 +72,7 @@ async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> Handle
     let kinds = Vec::from_iter(listed.iter().map(|group| &*group.kind));
     let queues = ReportedQueues::gather(admin, &view, Scope::Cluster, &kinds).await;
 
-    let summaries = listed.iter().map(|group| summary(&view, client, group, &queues, topic));
+    let summaries = listed.iter().map(|group| summary(admin, &view, client, group, &queues, topic));
     let groups = first_rows(summaries.take(ADMIN_ROW_COUNT_MAX));
     let left_out = left_out.saturating_add(listed.len() - groups.len());
 
@@ -102,6 +102,7 @@ pub(super) fn visible_name<'v>(view: &'v View, client: &HttpClient, topic_id: To
 }
 
 fn summary(
+    admin: &Admin,
     view: &View,
     client: &HttpClient,
     group: &GroupLag,
@@ -112,6 +113,9 @@ fn summary(
         group.topics.iter().filter_map(|topic| visible_name(view, client, topic.topic_id)).collect();
     let counts = |id| only.is_none_or(|only| only == id) && visible_name(view, client, id).is_some();
     let lag = group.lag(counts);
+    let jobs = queues.jobs(&group.group_id, &group.kind, counts);
+    let dead_letters = view.image.group_rules(&group.group_id).dead_letters.as_ref();
+    let shows_dead_letters = jobs.is_some() && client.sees_group_settings(&group.group_id);
 
     api::GroupSummary {
         group: group.group_id.clone(),
@@ -126,6 +130,8 @@ fn summary(
         unknown_partitions: lag.unknown_count,
         untimed_partitions: lag.untimed_count,
         uncommitted_partitions: lag.uncommitted_count,
-        jobs: queues.jobs(&group.group_id, &group.kind, counts),
+        jobs,
+        finished_per_s: admin.lag_history.finished_per_s(view, client, &group.group_id).filter(|_| only.is_none()),
+        dead_letter_topic: dead_letters.filter(|_| shows_dead_letters).map(|letters| letters.topic.to_string()),
     }
 }

@@ -7,19 +7,49 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
-use ouzel_admin_api::{self as api, ClusterSample, Sample};
+use ouzel_admin_api::{self as api, ClusterSample, NodeTraffic, Sample};
 use ouzel_broker::admin::{Lag, RequestsReport, Scope};
 use ouzel_protocol::NodeId;
+use tokio::sync::watch;
 
 use super::Admin;
 use super::responses::Json;
 
-const EVERY_MS: u64 = 5_000;
-const KEPT_MS: u64 = 3_600_000;
+pub(super) const EVERY_MS: u64 = 5_000;
+pub(super) const KEPT_MS: u64 = 3_600_000;
+/// The number of nodes that fit into one chart. A larger cluster only keeps the latest traffic of each node.
+const CHARTED_NODE_COUNT_MAX: usize = 6;
 
-/// The samples, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<VecDeque<ClusterSample>>);
+pub(super) struct History {
+    /// The samples, the oldest first.
+    samples: Mutex<VecDeque<ClusterSample>>,
+    ticks: watch::Sender<Tick>,
+}
+
+/// The news that a sample has been taken.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tick {
+    pub(super) at_ms: u64,
+    /// Whether all nodes have reported, and none has exchanged a byte with a client since the last tick.
+    pub(super) is_idle: bool,
+}
+
+impl History {
+    pub(super) fn ticks(&self) -> watch::Receiver<Tick> {
+        self.ticks.subscribe()
+    }
+
+    fn add(&self, sample: ClusterSample) {
+        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(last) = samples.back_mut()
+            && last.nodes.len() > CHARTED_NODE_COUNT_MAX
+        {
+            last.nodes = Vec::new();
+        }
+        push(&mut samples, EVERY_MS, sample);
+    }
+}
 
 /// The counters of each node by shard. A node with a silent shard has none.
 type Counters = BTreeMap<NodeId, Vec<RequestsReport>>;
@@ -27,7 +57,7 @@ type Counters = BTreeMap<NodeId, Vec<RequestsReport>>;
 type Interval<'a> = (&'a RequestsReport, &'a RequestsReport);
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::ClusterHistory> {
-    let samples = admin.history.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let samples = admin.history.samples.lock().unwrap_or_else(PoisonError::into_inner);
     Json(api::ClusterHistory { every_ms: EVERY_MS, samples: samples.clone().into() })
 }
 
@@ -37,9 +67,12 @@ pub(super) async fn record(admin: Arc<Admin>) {
     loop {
         let at_ms = next_tick(EVERY_MS).await;
         let now = counters(&admin).await.unwrap_or_default();
+        let mut is_idle = false;
         if let Some(sample) = sample(at_ms, &before, &now, admin.lag_history.total()) {
-            push(&mut admin.history.0.lock().unwrap_or_else(PoisonError::into_inner), EVERY_MS, sample);
+            is_idle = sample.missing_nodes.is_empty() && sample.traffic.received + sample.traffic.sent == 0.0;
+            admin.history.add(sample);
         }
+        admin.history.ticks.send_replace(Tick { at_ms, is_idle });
         before = now;
     }
 }
@@ -47,10 +80,15 @@ pub(super) async fn record(admin: Arc<Admin>) {
 /// Returns the traffic between two readings of the counters, or `None` if it is unknown for every node.
 fn sample(at_ms: u64, before: &Counters, now: &Counters, lag: Lag) -> Option<ClusterSample> {
     let mut known = Vec::new();
+    let mut nodes = Vec::new();
     let mut missing_nodes = Vec::new();
     for (node, shards) in now {
         match intervals(before.get(node).map_or(&[], Vec::as_slice), shards) {
-            Some(intervals) => known.extend(intervals),
+            Some(intervals) => {
+                let Sample { received, sent, .. } = sum(at_ms, &intervals);
+                nodes.push(NodeTraffic { node: node.0, received, sent });
+                known.extend(intervals);
+            }
             None => missing_nodes.push(node.0),
         }
     }
@@ -58,7 +96,8 @@ fn sample(at_ms: u64, before: &Counters, now: &Counters, lag: Lag) -> Option<Clu
         return None;
     }
 
-    Some(ClusterSample { traffic: sum(at_ms, &known), missing_nodes, lag: lag.records(), lag_seconds: lag.seconds() })
+    let traffic = sum(at_ms, &known);
+    Some(ClusterSample { traffic, missing_nodes, lag: lag.records(), lag_seconds: lag.seconds(), nodes })
 }
 
 /// Waits for the next multiple of `every_ms` since 1970, and returns it. All nodes then ask at the same time, so they
@@ -188,6 +227,22 @@ mod tests {
         assert_eq!(rate(&at(60_000, 900), &at(65_000, 950)), Some(10.0));
         assert_eq!(rate(&at(60_000, 900), &at(2_000, 20)), Some(10.0));
         assert_eq!((rate(&[], &at(60_000, 900)), rate(&at(60_000, 900), &[])), (None, None));
+    }
+
+    #[test]
+    fn a_large_cluster_only_keeps_the_latest_traffic_of_each_node() {
+        for (node_count, expected) in [(6, [6, 6]), (7, [0, 7])] {
+            let shard = RequestsReport { received_bytes: 50, ..report(5_000, 0, &Histogram::default()) };
+            let now = (1..=node_count).map(|node| (NodeId(node), vec![shard.clone()])).collect();
+            let sample = sample(0, &Counters::new(), &now, Lag::default()).expect("all nodes have reported");
+            assert_eq!((sample.traffic.received, sample.nodes[0].received), (f64::from(node_count) * 10.0, 10.0));
+
+            let history = History::default();
+            history.add(sample.clone());
+            history.add(sample);
+            let samples = history.samples.into_inner().expect("no panic");
+            assert_eq!(Vec::from_iter(samples.iter().map(|sample| sample.nodes.len())), expected);
+        }
     }
 
     #[test]

@@ -1,22 +1,26 @@
-//! The lag of the cluster's groups over the last hour. Every node keeps it in memory, so it survives a change of
-//! coordinator.
+//! The lag of the cluster's groups over the last hour, with the jobs of queues. Every node keeps it in memory, so it
+//! survives a change of coordinator.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, LagSample};
-use ouzel_broker::admin::{Lag, Scope};
+use ouzel_broker::admin::{Lag, NoResponse, Scope, View};
 use ouzel_protocol::TopicId;
 
 use super::Admin;
 use super::gate::HttpClient;
 use super::group_summaries::{ReportedGroups, visible_name};
-use super::history::{next_tick, push};
+use super::history::{self, next_tick, push};
+use super::queue_history::{self, QueueReading};
 use super::responses::{HandlerResult, Json, PathParams};
 
 const EVERY_MS: u64 = 15_000;
+/// For this long, a new node samples the groups as often as its traffic, so that its charts fill quickly.
+const WARM_UP: Duration = Duration::from_secs(60);
 /// Groups with a history. Those with the least lag in the last hour have none.
 const GROUP_COUNT_MAX: usize = 1_000;
 
@@ -27,7 +31,11 @@ pub(super) struct LagHistory(Mutex<Samples>);
 struct Samples {
     groups: BTreeMap<String, GroupSamples>,
     total: Lag,
+    /// The queues as they were at the last sample.
+    queues: Queues,
 }
+
+type Queues = BTreeMap<String, QueueReading>;
 
 #[derive(Debug, Default)]
 struct GroupSamples {
@@ -42,29 +50,40 @@ pub(super) async fn of_group(
     PathParams(group_id): PathParams<String>,
 ) -> HandlerResult<api::LagHistory> {
     let view = admin.calls().view().await?;
-    let is_visible = |group: &&GroupSamples| group.topics.iter().all(|id| visible_name(&view, &client, *id).is_some());
-
     let history = admin.lag_history.0.lock().unwrap_or_else(PoisonError::into_inner);
-    let samples = history.groups.get(&group_id).filter(is_visible).map(|group| group.samples.clone().into());
+    let samples = history.visible(&view, &client, &group_id).map(|group| group.samples.clone().into());
     Ok(Json(api::LagHistory { every_ms: EVERY_MS, samples: samples.unwrap_or_default() }))
 }
 
 /// Takes samples until the thread ends.
 pub(super) async fn record(admin: Arc<Admin>) {
+    let started = Instant::now();
     loop {
-        let at_ms = next_tick(EVERY_MS).await;
-        let reported = async { ReportedGroups::gather(&admin, &admin.calls().view().await?, Scope::Cluster).await };
-        let reported = reported.await;
+        let at_ms = next_tick(if started.elapsed() < WARM_UP { history::EVERY_MS } else { EVERY_MS }).await;
+        let reported = read(&admin, at_ms).await;
 
         let mut history = admin.lag_history.0.lock().unwrap_or_else(PoisonError::into_inner);
         match reported {
-            Ok(reported) => history.add(at_ms, &reported),
+            Ok((groups, queues)) => history.add(at_ms, &groups, queues),
             Err(_) => history.total = Lag::default(),
         }
     }
 }
 
+async fn read(admin: &Admin, at_ms: u64) -> Result<(ReportedGroups, Queues), NoResponse> {
+    let view = admin.calls().view().await?;
+    let groups = ReportedGroups::gather(admin, &view, Scope::Cluster).await?;
+    let queues = queue_history::read(admin, &view, at_ms, &groups).await;
+    Ok((groups, queues))
+}
+
 impl LagHistory {
+    /// Returns the rate at which a queue finished jobs in its last sample, if the client may know it.
+    pub(super) fn finished_per_s(&self, view: &View, client: &HttpClient, group_id: &str) -> Option<f64> {
+        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        history.visible(view, client, group_id)?.samples.back()?.jobs.as_ref()?.finished_per_s
+    }
+
     /// Returns the lag of all groups in the last sample.
     pub(super) fn total(&self) -> Lag {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).total
@@ -72,7 +91,12 @@ impl LagHistory {
 }
 
 impl Samples {
-    fn add(&mut self, at_ms: u64, reported: &ReportedGroups) {
+    fn visible(&self, view: &View, client: &HttpClient, group_id: &str) -> Option<&GroupSamples> {
+        let group = self.groups.get(group_id)?;
+        group.topics.iter().all(|id| visible_name(view, client, *id).is_some()).then_some(group)
+    }
+
+    fn add(&mut self, at_ms: u64, reported: &ReportedGroups, queues: Queues) {
         self.total = Lag { unknown_count: (!reported.is_complete()).into(), ..Lag::default() };
         // In an outage, an absent group may still exist.
         self.groups.retain(|id, _| !reported.is_complete() || reported.groups.contains_key(id));
@@ -89,8 +113,11 @@ impl Samples {
         for (id, group) in &mut self.groups {
             let lag = reported.groups.get(id).map(|group| group.lag(|_| true)).unwrap_or_default();
             self.total = self.total.plus(lag);
-            push(&mut group.samples, EVERY_MS, LagSample { at_ms, lag: lag.records(), lag_seconds: lag.seconds() });
+            let jobs = queues.get(id).map(|queue| Box::new(queue.sample(self.queues.get(id))));
+            let sample = LagSample { at_ms, lag: lag.records(), lag_seconds: lag.seconds(), jobs };
+            push(&mut group.samples, EVERY_MS, sample);
         }
+        self.queues = queues;
 
         if self.groups.len() > GROUP_COUNT_MAX {
             let mut groups = Vec::from_iter(std::mem::take(&mut self.groups));

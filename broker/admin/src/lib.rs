@@ -48,6 +48,7 @@ mod openapi;
 pub mod presets;
 mod process;
 mod producer;
+mod queue_history;
 mod queues;
 mod quotas;
 mod records;
@@ -64,6 +65,7 @@ mod server;
 mod session;
 mod shards;
 mod shared_call;
+mod topic_history;
 mod topics;
 mod traffic;
 mod transactions;
@@ -110,6 +112,7 @@ struct Admin {
     settings: Vec<ShownSetting>,
     history: history::History,
     lag_history: lag_history::LagHistory,
+    topic_history: topic_history::TopicHistory,
     registry: registry::Registry,
     /// The setting `schema.registry.url`.
     external_registry: Option<String>,
@@ -172,6 +175,7 @@ impl AdminServer {
             settings: config.settings.clone(),
             history: history::History::default(),
             lag_history: lag_history::LagHistory::default(),
+            topic_history: topic_history::TopicHistory::default(),
             external_registry: config.schema_registry.clone(),
             decoder: ouzel_schemas::Decoder::default(),
             bucket: bucket::Location::of(config),
@@ -186,6 +190,7 @@ impl AdminServer {
         let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {
             runtime.spawn(history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(lag_history::record(Arc::clone(&admin)));
+            api_thread.runtime.spawn(topic_history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(Arc::clone(&admin).end_idle_workers());
             admin.http_runtime.as_ref().unwrap_or(&admin.api_runtime).spawn(Arc::clone(&admin).follow_schemas());
             runtime.spawn(server::serve_admin(listeners, admin, budget));

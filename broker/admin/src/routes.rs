@@ -17,8 +17,8 @@ use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, counters,
     group_settings, group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics,
-    mirrors, moves, openapi, quotas, records, redrive, registry, security, session, topics, traffic, transactions,
-    usage, verifications,
+    mirrors, moves, openapi, quotas, records, redrive, registry, security, session, topic_history, topics, traffic,
+    transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -89,6 +89,7 @@ fn api() -> Routes {
         .add(DELETE, "/topics/{topic}", Topic(Delete), changes::delete)
         .add(GET, "/topics/{topic}/settings", Topic(DescribeConfigs), topics::settings)
         .add(GET, "/topics/{topic}/groups", Topic(Describe), group_summaries::of_topic)
+        .add(GET, "/topics/{topic}/history", Topic(Describe), topic_history::of_topic)
         .add(POST, "/topics/{topic}/records", Topic(Write), changes::produce)
         .add(DELETE, "/topics/{topic}/records", Topic(Delete), changes::empty)
         .add(GET, "/topics/{topic}/partitions/{partition}/records", Topic(Read), records::list)

@@ -86,6 +86,7 @@ fn summary(image: &MetadataImage, topic: &Topic, parts: &[TopicPart]) -> api::To
     }
 }
 
-fn rate(recent: u64) -> f64 {
+/// Converts an amount in the last window to a rate per second.
+pub(super) fn rate(recent: u64) -> f64 {
     recent as f64 / RATE_WINDOW_S as f64
 }

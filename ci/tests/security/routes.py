@@ -86,6 +86,7 @@ ROUTES = [
     Route("POST", "/topics", "Create Topic", {"topic": f"{TOPIC}-by-http"}),
     Route("GET", "/topics/{topic}", "Describe Topic"),
     Route("GET", "/topics/{topic}/groups", "Describe Topic"),
+    Route("GET", "/topics/{topic}/history", "Describe Topic"),
     Route("GET", "/topics/{topic}/settings", "DescribeConfigs Topic"),
     Route("PATCH", "/topics/{topic}", "Alter Topic", {"partitions": 2}, {"topic": f"{TOPIC}-by-http"}),
     Route("PATCH", "/topics/{topic}", "AlterConfigs Topic", {"configs": {"retention.ms": "86400000"}}),
