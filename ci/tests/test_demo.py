@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from harness.demo import start_demo
-from harness.program import execute
+from harness.demo import Demo, start_demo
+from harness.program import Program, execute
 from harness.results import until
 
 
@@ -47,6 +47,24 @@ def test_the_shop_survives_the_printed_commands(testbed, binary, flags):
     assert demo.stop()
     news = demo.output().removeprefix(hints).splitlines()
     assert all(line.startswith(("Node 1 is down", "All nodes are up")) for line in news), news
+
+
+def test_a_kept_cluster_can_run_with_and_without_the_demo(testbed, binary):
+    demo = Demo(binary, testbed.mkdir("demo"))
+    plain = Program([binary, "cluster", "try", "--json", "--data-dir", demo.data], demo.log, responds=True)
+    assert json.loads(testbed.start(plain).process.stdout.readline())["whole"]
+    assert plain.stop()
+
+    testbed.start(demo)
+    assert until(True, lambda: len(demo.json("backup", "list")["backups"]) >= 2)
+    assert demo.json("cluster", "status")["health"]["warnings"] == []
+    orders = order_ids(demo)
+    assert demo.stop()
+
+    assert json.loads(testbed.start(plain).process.stdout.readline())["whole"]
+    assert orders <= order_ids(demo)
+    assert demo.json("cluster", "status")["health"]["warnings"] == []
+    demo.run("backup", "verify")
 
 
 @pytest.mark.parametrize("setting", ["retention.ms=1d", "spin.us=2000", "journal.bytes.max=1"])

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow};
 use futures_util::TryStreamExt;
 use ouzel_admin_api::NewBackup;
 use ouzel_admin_api::client::Http;
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_client::{
     Admin, Client, ClientSecurity, ErrorCode, GroupConsumer, GroupConsumerConfig, NewTopic, OutOfRange, Producer,
     ProducerConfig, Queue, Record, Subscription, TopicChange,
@@ -34,15 +35,17 @@ const BACKUP_SETTINGS: [(&str, &str); 3] =
     [("backup.interval.ms", "15s"), ("backup.retention.ms", "30m"), ("remote.storage.delete.interval.ms", "1m")];
 /// Incremental backups keep old packs alive for up to a day, so the bucket only stays small with regular full ones.
 const FULL_BACKUP_EVERY: Duration = Duration::from_mins(10);
+const SEGMENT_MS: &str = "600000";
 /// The settings of the shop's topics, each with the broker setting that replaces it if the user passes that.
 const RETENTION: [(&str, &str, &str); 2] =
-    [("retention.ms", "3600000", "log.retention.ms"), ("segment.ms", "600000", "log.roll.ms")];
+    [("retention.ms", "3600000", "log.retention.ms"), ("segment.ms", SEGMENT_MS, "log.roll.ms")];
 /// The queue's topics are limited by size, because waiting jobs would expire while a kept cluster is stopped.
 const QUEUE_RETENTION: [(&str, &str); 2] = [("retention.bytes", "1048576"), ("segment.bytes", "1048576")];
 
 /// The pause between the batches of a producer or consumer. It decides how much CPU the demo takes.
 const TICK: Duration = Duration::from_secs(1);
-const EMAILS_RUNNING_MAX: usize = 8;
+/// Just enough for the busiest times, so that some jobs have to wait.
+const EMAILS_RUNNING_MAX: usize = 7;
 /// The time that the consumers get to leave their groups, so that the next run does not wait for them to time out.
 const LEAVE_WAIT: Duration = Duration::from_secs(2);
 
@@ -53,9 +56,7 @@ pub(super) fn node_settings(directory: &Path, is_demo: bool) -> Result<Vec<(Stri
     if !is_demo && !bucket.exists() {
         return Ok(Vec::new());
     }
-    let url = format!("file://{}", bucket.display());
-    let settings = BACKUP_SETTINGS.into_iter().chain([("remote.storage.url", url.as_str())]);
-    Ok(settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    Ok(vec![("remote.storage.url".to_owned(), format!("file://{}", bucket.display()))])
 }
 
 /// The running applications of the shop.
@@ -75,6 +76,7 @@ impl Shop {
         let admin = connect("shop-setup").await?.admin();
         create_topics(&admin, args).await?;
         create_queue(&admin).await?;
+        configure_cluster(&admin, args).await.context("cannot apply the demo's settings")?;
         let mut payments = Some(AvroEncoder::register(admin_port()).await?);
 
         let mut shop = Shop { writers: JoinSet::new(), members: JoinSet::new(), open: watch::Sender::new(()) };
@@ -95,7 +97,8 @@ impl Shop {
         }
         shop.members.spawn(send_emails(connect("mailer").await?, shop.open.subscribe()));
 
-        if !args.set.iter().any(|(key, _)| key.starts_with("backup.") || key.starts_with("remote.")) {
+        // A user who has chosen a schedule should not get any other backups.
+        if given(args, "backup.interval.ms").is_none() {
             shop.writers.spawn(make_full_backups(admin_port()));
         }
         Ok(shop)
@@ -109,11 +112,26 @@ impl Shop {
     }
 }
 
+/// Changes the settings in the running cluster, because a kept one would ignore them in the nodes' flags.
+async fn configure_cluster(admin: &Admin, args: &TryArgs) -> Result<()> {
+    let settings = BACKUP_SETTINGS.map(|(key, value)| (key.into(), Some(given(args, key).unwrap_or(value).into())));
+    admin.alter_cluster(&settings).await?;
+
+    // Only rolled segments are compacted, and until then every full backup would copy all commits.
+    let roll = vec![("segment.ms".to_owned(), Some(SEGMENT_MS.to_owned()))];
+    Ok(admin.alter_topic(OFFSETS_TOPIC, TopicChange::default().configs(roll)).await?)
+}
+
+/// Returns the value that the user has passed for a setting.
+fn given<'a>(args: &'a TryArgs, key: &str) -> Option<&'a str> {
+    args.set.iter().rfind(|(name, _)| name == key).map(|(_, value)| value.as_str())
+}
+
 async fn create_topics(admin: &Admin, args: &TryArgs) -> Result<()> {
     for Stream { topic: name, .. } in [ORDERS, PAGE_VIEWS, PAYMENTS] {
         let mut topic = NewTopic::named(name).partitions(args.nodes);
         for (key, value, default_key) in RETENTION {
-            if !args.set.iter().any(|(given, _)| given == default_key) {
+            if given(args, default_key).is_none() {
                 topic = topic.config(key, value);
             }
         }
