@@ -44,6 +44,8 @@ assets! {
     "/console/health.js" = "health.js" as SCRIPT;
     "/console/permissions.js" = "permissions.js" as SCRIPT;
     "/console/operations.js" = "operations.js" as SCRIPT;
+    "/console/setting_values.js" = "setting_values.js" as SCRIPT;
+    "/console/topic_actions.js" = "topic_actions.js" as SCRIPT;
     "/console/quotas.js" = "quotas.js" as SCRIPT;
     "/console/plot.js" = "plot.js" as SCRIPT;
     "/console/overview.js" = "overview.js" as SCRIPT;
@@ -56,6 +58,9 @@ assets! {
     "/console/messages.js" = "messages.js" as SCRIPT;
     "/console/scan.js" = "scan.js" as SCRIPT;
     "/console/record.js" = "record.js" as SCRIPT;
+    "/console/query.js" = "query.js" as SCRIPT;
+    "/console/content.js" = "content.js" as SCRIPT;
+    "/console/marks.js" = "marks.js" as SCRIPT;
     "/console/json.js" = "json.js" as SCRIPT;
     "/console/export.js" = "export.js" as SCRIPT;
     "/console/produce.js" = "produce.js" as SCRIPT;

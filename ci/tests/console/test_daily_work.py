@@ -72,9 +72,13 @@ def test_the_search_finds_names_and_values_of_headers(console, browser, broker):
     open_under(console, INGRESS, "topics", "traced")
     browser.run("document.querySelector('tbody a').click()")
     console.listed(["three", "two", "one"])
-    for search, values in (("trace-id", ["two", "one"]), ("trace-id=4bf9", ["one"]), ("4bf9", ["three", "one"])):
+    for search, values in (("trace-id", ["two", "one"]), ("4bf9", ["three", "one"])):
         browser.type("#field-search", search + ENTER)
         console.listed(values)
+    browser.type("#field-search", "trace-id=4bf9" + ENTER)
+    browser.act("Search as plain text")
+    console.listed(["one"])
+    assert console.texts(".line .header mark") == ["trace-id", "4BF9"], "the line shows the header that matches"
 
 
 def test_a_whole_value_and_a_whole_record_are_copied_without_tls(console, broker):
@@ -82,6 +86,8 @@ def test_a_whole_value_and_a_whole_record_are_copied_without_tls(console, broker
     broker.run("produce", "traced", "--header", "a=b", lines=f"{value}\n")
     for name in ("localhost", INGRESS):
         open_under(console, name, "topics/traced", "Showing 4 record")
+        console.open_record(1)
+        console.open_record(4)
         assert copied(console, "[aria-label='Copy the value at offset 3']") == value, (
             f"the whole value is copied under {name}"
         )
@@ -162,7 +168,7 @@ def test_a_reset_of_one_partition_leaves_the_others(console, browser, broker):
         broker.run("produce", "pair", "--partition", partition, lines=lines)
     broker.run("consume", "pair", "--group", "billing", "--from", "earliest", "--count", 5)
     open_under(console, INGRESS, "groups/billing", "The group has no members")
-    browser.click("#reset summary")
+    browser.click("#reset")
     browser.see("pair", "#reset-topic")
     browser.choose("#reset-topic", "pair")
     browser.type("#reset-partition", "2" + ENTER)
@@ -209,7 +215,7 @@ def consumed(console, topic):
 def copied(console, selector):
     """Clicks a button that copies. Returns the text that a paste then inserts."""
     console.browser.click(selector)
-    console.browser.see("copied", selector)
+    console.browser.see("Copied", selector)
     console.browser.run(
         "document.body.append(Object.assign(document.createElement('textarea'), { id: 'pasted' })); pasted.focus()"
     )

@@ -14,6 +14,8 @@ from confluent_kafka import Consumer, Producer
 from harness import command
 from harness.options import only_if
 
+from .console import ENTER
+
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console"), only_if(lambda options: options.record)]
 
 # Each topic's producer, and its average records per second.
@@ -57,9 +59,11 @@ def test_the_pictures_are_written(console, browser, broker):
         save(console, "console", ".plots:has(.ranking) + .plots", margin=16)
 
         console.page("topics/orders", "Showing 50 records")
-        browser.run("document.querySelectorAll('[data-key=toggle]')[1].click()")
+        browser.type("#field-search", "customer.city = Osaka and total > 100" + ENTER)
+        browser.see("Showing 50 records. Scanned")
+        console.open_record(6)
         browser.run("document.querySelectorAll('.json summary')[2].click()")
-        save(console, "console-topic", ".records > li:nth-child(5)")
+        save(console, "console-topic", ".records > li:nth-child(10)")
 
 
 def save(console, name, last, margin=0):

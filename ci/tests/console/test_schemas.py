@@ -72,7 +72,8 @@ def test_a_record_is_decoded_without_a_setting_and_links_to_its_version(console,
 
     console.page("topics/orders")
     console.listed(['{"item":"tea","note":"hot"}'])
-    browser.click(".value a.badge")
+    console.open_record()
+    browser.click(".detail a.badge")
     console.facts({"Version": "2", "Type": "Avro"})
     console.page("schemas/orders-value?id=999", "Schema 999 is not a version of this subject")
 

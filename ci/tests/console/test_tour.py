@@ -8,7 +8,7 @@ import pytest
 
 from harness import wire
 
-from .console import ENTER, LARGE_SCREEN, SMALL_SCREEN, TAB, Console
+from .console import ENTER, LARGE_SCREEN, SMALL_SCREEN, Console
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
@@ -46,9 +46,9 @@ def test_the_logo_loads_and_is_also_the_favicon(console, browser):
 
 
 def test_the_form_creates_a_topic_from_the_keyboard_and_explains_a_refusal(console, browser, broker):
-    console.page("topics", "Create a topic")
-    browser.run("document.querySelector('summary').focus()")
-    browser.press(ENTER, TAB)
+    console.page("topics", "Create topic")
+    browser.run("document.querySelector('#create').focus()")
+    browser.press(ENTER)
     browser.press("not a name", ENTER)
     browser.see("was not created")
     browser.type("#create-name", TOPIC)
@@ -66,15 +66,16 @@ def test_records_are_shown_with_their_keys_and_markup_stays_text(console, browse
     lines = [f"first={order}", f"<b>key</b>={SCRIPT}", f"large={LARGE}"]
     broker.run("produce", TOPIC, "--key-separator", "=", "--partition", "0", lines="\n".join(lines) + "\n")
     browser.click("#filter .main")
-    for text in ("first", "<b>key</b>", SCRIPT, "Showing 3 record", '"id": 9007199254740993,', "Show all 5.9 KiB"):
+    for text in ("first", "<b>key</b>", SCRIPT, "Showing 3 record", '"id":9007199254740993,'):
         browser.see(text)
+    for position in (1, 2, 3):
+        console.open_record(position)
     inside = browser.run("return document.querySelectorAll('.records script, .records img, .records b').length")
     assert inside == 0, "no markup was made of a record"
     assert browser.run("return document.title") != "owned", "no script of a record ran"
     browser.screenshot("messages-kinds")
-    browser.click(".records [data-key=toggle]")
     browser.see(LARGE)
-    browser.click(".records > li:last-child button")
+    browser.see("5.9 KiB", ".detail")
     browser.see('"id": 9007199254740993,', ".json")
     browser.choose("#field-values", "hex")
     browser.see("7b 22 69 64")
@@ -114,10 +115,10 @@ def test_headers_binary_values_and_tombstones_are_marked(console, browser, broke
     kcat("-k", "k1", "-H", "trace-id=4bf92f35", "-H", f"html={SCRIPT}", lines="with headers")
     kcat("-K", ":", "-Z", lines="k2:\n")
     kcat("-k", "k3", lines="a\x01b")
-    console.page(f"topics/{TOPIC}/messages?partition=1", "trace-id", "4bf92f35", SCRIPT, "with headers")
-    browser.see("61 01 62")
-    badges = browser.run("return [...document.querySelectorAll('.value > .badge')].map((badge) => badge.textContent)")
-    assert badges == ["null"], f"a record without a value says so: {badges}"
+    console.page(f"topics/{TOPIC}/messages?partition=1", "with headers", "61 01 62")
+    assert console.texts(".value > .badge") == ["hex", "null"], "a binary value and a missing one say so"
+    console.open_record(3)
+    assert console.texts("[aria-label=Headers] pre") == ["trace-id", "4bf92f35", "html", SCRIPT]
 
 
 def test_the_printed_commands_work(console, browser, broker):
@@ -127,7 +128,7 @@ def test_the_printed_commands_work(console, browser, broker):
     value = "word " * 100_000
     broker.run("produce", "wide", "--partition", 1, lines=value)
     console.page("topics/wide/messages", "hello")
-    browser.click(".records button")
+    console.open_record()
     assert value in printed(console), "the command prints the whole value"
 
 
@@ -190,13 +191,13 @@ def test_a_setting_is_changed_and_restored_and_partitions_are_added(console, bro
     browser.see("was not changed", "dialog")
     browser.screenshot("setting")
     browser.type("#setting-value", "3d" + ENTER)
-    browser.see("259200000 3 d\ttopic\t604800000 7 d")
+    console.setting("retention.ms", "3 d", "topicdefault: 7 d")
     browser.click(button)
     browser.click("#setting-default")
-    browser.see("604800000 7 d\tdefault", f"tr:has({button})")
+    console.setting("retention.ms", "7 d", "default")
     browser.click(".tabs a[href$=partitions]")
     browser.see("End offset")
-    browser.click("#grow summary")
+    browser.click("#grow")
     browser.type("#grow-total", "5" + ENTER)
     browser.see("now has 5 partitions")
     assert len(console.texts("tbody tr")) == 5, "the table has the new partitions"
@@ -214,7 +215,8 @@ def test_payloads_with_schemas_are_decoded_and_hostile_ones_show_a_reason(consol
     browser.type("#field-search", "-12.50" + ENTER)
     console.listed([sound[0][1]])
     console.page("topics/hostile/messages?order=oldest", f"Showing {len(hostile)} record")
-    reasons = console.texts(".value .hint")
+    browser.choose("#field-values", "tree")
+    reasons = console.texts(".detail .hint")
     assert len(reasons) == len(hostile) and all(part in reason for (_, part), reason in zip(hostile, reasons)), (
         f"each has its reason: {reasons}"
     )
@@ -297,6 +299,7 @@ def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browse
         "messages": f"topics/{TOPIC}/messages?partition=1",
         "groups": "groups",
         "group": f"groups/{GROUP}",
+        "queues": "queues",
         "group-settings": f"groups/{GROUP}/settings",
         "acls": f"topics/{TOPIC}/acls",
         "decoded": "topics/typed/messages?first=0",
@@ -341,11 +344,11 @@ def test_a_group_is_deleted_after_its_name_is_typed(console):
 
 def test_a_topic_is_deleted_only_after_its_name_is_typed(console, browser, broker):
     console.page(f"topics/{TOPIC}/partitions", "End offset")
-    browser.click("#delete summary")
+    browser.click("#delete")
     browser.type("#delete-name", "order")
-    assert browser.run("return document.querySelector('#delete button').disabled"), "half a name deletes nothing"
+    assert browser.run("return document.querySelector('dialog .danger').disabled"), "half a name deletes nothing"
     browser.type("#delete-name", TOPIC)
-    browser.click("#delete button")
+    browser.click("dialog .danger")
     browser.until("the list of topics is shown", "return location.hash === '#/topics'")
     assert TOPIC not in broker.run("topic", "list").split(), "the topic is gone"
 
@@ -429,24 +432,29 @@ def printed(console):
 def check_produce(console, topic):
     browser = console.browser
     console.page(f"topics/{topic}/messages", "Showing")
-    browser.click("#produce summary")
+    browser.click("#produce")
     for name, text in (("key", "k7"), ("value", "by hand"), ("headers", "via=form"), ("partition", "9" + ENTER)):
         browser.type(f"#produce-{name}", text)
     browser.see("No record was stored")
     for partition in range(3):
+        if partition > 0:
+            browser.click("#produce")
         if partition == 2:
             browser.click("#produce-null")
         browser.type("#produce-partition", f"{partition}{ENTER}")
         browser.see(f"Produced to partition {partition}")
-    for text in ("k7", "via form", "null"):
-        browser.see(text, ".records > li:has(.value > .badge)")
+        browser.wait("the dialog has closed", lambda: not console.texts("dialog"))
+    tombstone = ".records > li:has(.value > .badge)"
+    browser.click(f"{tombstone} .line")
+    for text in ("k7", "via\nform", "null"):
+        browser.see(text, tombstone)
     browser.see("by hand", ".records")
 
 
 def check_reset(console, group, partitions):
     browser = console.browser
     console.page(f"groups/{group}", "The group has no members")
-    browser.click("#reset summary")
+    browser.click("#reset")
     starts, ends = ["0"] * partitions, console.texts("[data-name='End offset']")
     for target, argument, planned in (
         ("earliest", None, starts),
@@ -456,10 +464,10 @@ def check_reset(console, group, partitions):
     ):
         browser.choose("#reset-to", target)
         if argument:
-            browser.choose("#reset input:required", argument)
-        browser.click("#reset .main")
+            browser.choose("dialog input:required", argument)
+        browser.click("dialog .main")
         browser.see("Dry run: nothing has changed")
-        assert console.texts("#reset [data-name=After]") == planned, f"the plan for {target} has {planned}"
+        assert console.texts("dialog [data-name=After]") == planned, f"the plan for {target} has {planned}"
     browser.choose("#reset-to", "shift")
     browser.type("#field-shift", "-1")
     assert not console.texts("#reset-apply"), "a changed form needs a new dry run"
@@ -475,12 +483,14 @@ def check_reset(console, group, partitions):
     assert all(row["lag"] == 0 for row in offsets), f"a dry run moves no offset: {offsets}"
     browser.screenshot(f"reset-{partitions}")
     browser.click("#reset-apply")
+    browser.see("The offsets were reset.", "dialog")
     console.total_lag(str(partitions))
+    browser.act("Close")
 
 
 def check_delete_group(console, group):
     console.page(f"groups/{group}", "The group has no members")
-    console.browser.click("#delete summary")
+    console.browser.click("#delete")
     console.browser.type("#delete-name", group + ENTER)
     console.browser.until("the list of groups is shown", "return location.hash === '#/groups'")
     assert group not in console.broker.run("group", "list").split(), "the group is gone"

@@ -4,10 +4,13 @@ import { EVERY_MS, get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { exportRecords } from "./export.js";
 import { counted } from "./format.js";
+import { outcome } from "./forms.js";
+import { searchPattern } from "./marks.js";
 import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
-import { producePanel } from "./produce.js";
-import { record } from "./record.js";
+import { produceButton } from "./produce.js";
+import { SearchBox } from "./query.js";
+import { record, recordList } from "./record.js";
 import { Scan } from "./scan.js";
 import { topicSummary } from "./topic.js";
 import { isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
@@ -16,9 +19,11 @@ const PAGE_COUNT = 50;
 /** Records in the list. A longer list loses those at the other end from the new ones. */
 const LIST_COUNT_MAX = 1000;
 const FOLLOW_EVERY_MS = 1000;
+/** A running scan only says that it has no matches after this many records, so that the note does not flash up. */
+const QUIET_SCANNED_COUNT = 10_000;
 
 export function messages(name, query) {
-  const summary = el("div");
+  const summary = el("div", { class: "summary" });
   const node = pending("records");
   let summaryDue = 0;
   let [browser, isOver] = [null, false];
@@ -44,7 +49,9 @@ export function messages(name, query) {
     isOver = true;
     browser?.end();
   };
-  return { ...topicPage(name, "Messages", refresh, summary, node), every_ms: FOLLOW_EVERY_MS, end };
+  const page = topicPage(name, "Messages", refresh, summary, node);
+  const produce = mayProduce(name) && produceButton(name, outcome, (place) => browser?.expect(place));
+  return { ...page, actions: [produce, page.actions], every_ms: FOLLOW_EVERY_MS, end };
 }
 
 function mayProduce(topic) {
@@ -52,7 +59,7 @@ function mayProduce(topic) {
 }
 
 /** Returns the form of the filter, with the values of `query`. */
-function filterForm(partitions, query, ...more) {
+function filterForm(partitions, query, searchInput, ...more) {
   const moment = (name) => el("input", { name, type: "datetime-local", step: 1, min: "1970-01-02T00:00" });
   const offset = (name) => el("input", { name, type: "number", min: 0 });
   const range = el("div", { class: "bar range" }, field("From time", moment("since")), field("To time", moment("until")),
@@ -62,12 +69,12 @@ function filterForm(partitions, query, ...more) {
     [range.hidden, reveal.hidden] = [false, true];
     range.querySelector("input").focus();
   } }, "Time or offset…");
-  const form = el("form", { id: "filter" }, el("div", { class: "bar" },
-    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "keys, values and headers" })),
-    field("Partition", select([["", "all"], ...partitions.map(({ partition }) => [partition])], { name: "partition" })),
+  const form = el("form", { id: "filter" }, el("div", { class: "bar toolbar" },
+    el("div", { class: "search" }, field("Search", searchInput), el("button", { class: "main" }, "Search")),
+    field("Partition", select([["", "all partitions"], ...partitions.map(({ partition }) => [partition, `partition ${partition}`])], { name: "partition" })),
     field("Order", select([["", "newest first"], ["oldest", "oldest first"]], { name: "order" })),
     field("Isolation", select([["", "read committed"], ["read_uncommitted", "read uncommitted"]], { name: "isolation" })),
-    reveal, el("button", { class: "main" }, "Search"), more), range);
+    reveal, more), range);
   for (const control of form.querySelectorAll("[name]")) control.value = query.get(control.name) ?? "";
   return form;
 }
@@ -76,15 +83,17 @@ class Browser {
   #topic;
   #describe;
   #form;
-  #view = select([["text"], ["tree", "JSON tree"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
+  #search;
+  #view = select([["text", "one line"], ["tree", "expanded"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
   #follow = el("input", { type: "checkbox", id: "follow" });
   #status = el("span", { role: "status" });
   #progress = el("progress", { max: 1, hidden: true, "aria-label": "Scan progress" });
   #stop = el("button", { class: "small", id: "stop", hidden: true, onclick: () => this.#reading?.scan?.pause() }, "Stop");
+  #resume = el("button", { class: "small", id: "resume", hidden: true, onclick: () => this.#readMore(this.#reading) }, "Continue");
   #export = el("button", { class: "small", id: "export", hidden: true, onclick: () => this.#exportMatches() }, "Export as JSON lines");
   #exported = el("div", { "aria-live": "polite" });
   #notes = el("div");
-  #list = el("ol", { class: "records" });
+  #list = recordList();
   #more = el("button", { id: "more", hidden: true, onclick: () => this.#readMore(this.#reading) });
   #rows = [];
   /** The controller that stops the last export. */
@@ -97,16 +106,22 @@ class Browser {
   constructor(topic, partitions, query, describe) {
     this.#topic = topic;
     this.#describe = describe;
-    this.#form = filterForm(partitions, query, field("Values", this.#view), el("label", { class: "check" }, this.#follow, " Follow"));
+    this.#search = new SearchBox(query);
+    this.#form = filterForm(partitions, query, this.#search.input, field("Values", this.#view), el("label", { class: "check" }, this.#follow, " Follow"));
     this.#form.addEventListener("submit", (event) => {
       event.preventDefault();
       this.read();
     });
     this.#form.addEventListener("change", ({ target }) => target.matches("select[name]") && this.#form.requestSubmit());
-    const columns = ["Time", "Partition", "Offset", "Key", "Value", "Copy"].map((name) => el("span", { class: name.toLowerCase() }, name));
-    this.node = el("div", {}, mayProduce(topic) && producePanel(topic, (place) => { this.#awaited = place; }), this.#form,
-      el("p", { class: "scanning quiet" }, this.#stop, this.#progress, this.#status, this.#export), this.#exported, this.#notes,
+    const columns = ["Time", "Partition", "Offset", "Key", "Value"].map((name) => el("span", { class: name.toLowerCase() }, name));
+    const status = el("span", { class: "scanning" }, this.#status, this.#progress, this.#stop, this.#resume, this.#export);
+    this.node = el("div", {}, this.#form, el("p", { class: "scan-status quiet" }, this.#search.understood, status), this.#exported, this.#notes,
       el("div", { class: "columns", "aria-hidden": "true" }, columns), this.#list, this.#more);
+  }
+
+  /** Adds new records to the list until it has reached the partition and the offset of one that was just produced. */
+  expect(place) {
+    this.#awaited = place;
   }
 
   end() {
@@ -119,11 +134,11 @@ class Browser {
   /** Begins a new list with the filter of the form. */
   async read() {
     this.end();
-    const asked = Object.fromEntries([...new FormData(this.#form)].filter(([, value]) => value !== ""));
+    const asked = { ...this.#search.submit(), ...Object.fromEntries([...new FormData(this.#form)].filter(([, value]) => value !== "")) };
     history.replaceState(null, "", `${topicHash(this.#topic)}?${new URLSearchParams(asked)}`.replace(/\?$/, ""));
     const reading = (this.#reading = { asked, ends: new Map(), isBusy: true });
     this.#follow.disabled = Boolean(asked.order);
-    this.#more.hidden = this.#export.hidden = true;
+    [this.#more, this.#export, this.#stop, this.#resume, this.#progress].forEach((node) => { node.hidden = true; });
     this.#rows = [];
     [this.#list, this.#status, this.#exported, this.#notes].forEach((node) => fill(node));
     try {
@@ -182,7 +197,7 @@ class Browser {
 
   /** Returns a scan of the selected offsets that no earlier scan of this reading has covered. */
   #scanOfNew(reading, partitions) {
-    const { asked: { partition: only, search = "", since, until, first = 0, last = Infinity, order, isolation }, ends } = reading;
+    const { asked: { partition: only, search, filter, since, until, first = 0, last = Infinity, order, isolation }, ends } = reading;
     const selected = partitions.filter(({ partition }) => only === undefined || partition === Number(only));
     reading.offline = selected.filter(({ state, end_offset }) => state === "offline" || end_offset === null).map(({ partition }) => partition);
     reading.isEmpty = selected.every(({ log_start_offset, end_offset }) => log_start_offset === end_offset);
@@ -197,9 +212,9 @@ class Browser {
       return { partition, low: Math.max(log_start_offset, seen, Number(first)), high: Math.min(end, Number(last) + 1) };
     });
     // The form has whole seconds, and the last one is included.
-    const filter = { search, ...(since && { since: Date.parse(since) }), ...(until && { until: Date.parse(until) + 999 }),
-      ...(isolation && { isolation }) };
-    return new Scan(this.#topic, ranges, filter, !order);
+    const query = { ...(search && { search }), ...(filter && { filter }), ...(isolation && { isolation }),
+      ...(since && { since: Date.parse(since) }), ...(until && { until: Date.parse(until) + 999 }) };
+    return new Scan(this.#topic, ranges, query, !order);
   }
 
   async #readMore(reading) {
@@ -218,24 +233,50 @@ class Browser {
   }
 
   #items(rows) {
-    return rows.map((row) => record(this.#topic, row, this.#view.value));
+    const { search, filter } = this.#reading.asked;
+    const onfilter = (path, value) => this.#search.addCondition(filter, path, value);
+    const options = { view: this.#view.value, pattern: search && searchPattern(search), onfilter };
+    return rows.map((row) => record(this.#topic, row, options));
   }
 
-  #say({ scan, asked, offline, isBusy, isPaused, isEmpty, isHeldBack, hasGaps }) {
-    this.#stop.hidden = this.#progress.hidden = !isBusy;
-    this.#export.hidden = this.#rows.length === 0;
+  #say(reading) {
+    const { scan, asked, isBusy, isPaused, hasGaps } = reading;
+    const isSearch = Boolean(asked.search || asked.filter);
+    const isStopped = isPaused && !isBusy;
+    this.#stop.hidden = !isBusy;
+    this.#resume.hidden = !isStopped;
+    this.#progress.hidden = !isBusy && !isStopped;
     this.#progress.value = scan.progress;
-    this.#more.hidden = isBusy || scan.isDone;
+    this.#export.hidden = isBusy || this.#rows.length === 0;
+    this.#more.hidden = isBusy || scan.isDone || this.#rows.length === 0;
     this.#more.textContent = isPaused ? "Continue scanning" : "Show more";
-    fill(this.#status, isBusy ? "Reading…" : `Showing ${counted(this.#rows.length, "record")}.`,
-      (asked.search || isPaused) && ` Scanned ${counted(scan.scanned, "record")}, ${Math.floor(100 * scan.progress)}% of the range.`,
-      !isBusy && isPaused && " The scan is paused.", hasGaps && " Some records were skipped to keep up with the topic.");
-    const hasNone = !isBusy && scan.isDone && this.#rows.length + scan.failures.length + offline.length === 0;
-    const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;
-    fill(this.#notes, offline.length > 0 && notice("bad", partitionsAre(offline, "offline"), "Some records may be missing."),
+
+    fill(this.#status, !isBusy ? `Showing ${counted(this.#rows.length, "record")}.` : isSearch ? "Searching…" : "Reading…",
+      (isSearch || isPaused) && scan.failures.length === 0 && ` Scanned ${counted(scan.scanned, "record")}, ${Math.floor(100 * scan.progress)}% of the range.`,
+      isStopped && " The scan is paused.", hasGaps && " Some records were skipped to keep up with the topic.");
+    fill(this.#notes, this.#warnings(reading), this.#rows.length + scan.failures.length === 0 && this.#emptyNote(reading));
+  }
+
+  #warnings({ scan, offline, isHeldBack }) {
+    // Every partition reports the same mistake in a filter.
+    const failures = [...new Map(scan.failures.map((refusal) => [refusal.message, refusal])).values()];
+    return [offline.length > 0 && notice("bad", partitionsAre(offline, "offline"), "Some records may be missing."),
       isHeldBack && el("p", { class: "notice" }, "An ", link("#/transactions", "open transaction"), " is holding back newer records. Choose “read uncommitted” to see them."),
-      scan.failures.slice(0, 3).map(failure),
-      hasNone && (isEmpty ? empty("There are no records yet.", mayProduce(this.#topic) && ["Produce a message above, or run ", command(hint)])
-        : empty("No records match.", "Try a different search, partition or range.")));
+      failures.slice(0, 3).map(failure)];
+  }
+
+  /** Returns the note that explains why the list is empty. */
+  #emptyNote({ scan, asked, offline, isBusy, isEmpty }) {
+    if (offline.length > 0 || (isBusy && scan.scanned < QUIET_SCANNED_COUNT)) return null;
+
+    if (isEmpty) {
+      const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;
+      return empty("There are no records yet.", mayProduce(this.#topic) && ["Produce a message above, or run ", command(hint)]);
+    }
+    const what = scan.isDone ? "No records match." : "No matches so far.";
+    if (!asked.filter) return empty(what, scan.isDone && "Try a different search, partition or range.");
+
+    return empty(what, el("code", {}, asked.filter), " is a filter, so it only looks at the fields of JSON values. Is it text in a log line, a key or a header? ",
+      this.#search.switchButton("search", "Search as plain text", "main as-text"));
   }
 }

@@ -1,82 +1,184 @@
-// One record in a list. Its content is always shown as text.
+// One record in a list: a single line, which opens the record's details below it. Its content is always shown as text.
 
-import { badge, command, el, failure, fill, notice } from "./dom.js";
+import { Content } from "./content.js";
+import { command, el, failure, fill, notice } from "./dom.js";
 import { RECORD_BYTES_MAX, copyRecord, copyValue, reread } from "./export.js";
-import { bytes, count, hexDump, hexOf, time, utcTime } from "./format.js";
-import { JsonTree, coloured, isJson } from "./json.js";
+import { bytes, count, time, utcTime } from "./format.js";
+import { JsonTree } from "./json.js";
 import { subjectHash } from "./schemas.js";
 
-/** Longer values are shown in part at first. */
-const SHOWN_CHARACTERS = 400;
 const COPIED_MS = 1500;
 
-/** Returns the item of a record. `view` is "text", "tree" or "hex". */
-export function record(topic, row, view) {
-  if (row.unreadable) {
-    const which = row.last_offset > row.offset ? `Offsets ${row.offset} to ${row.last_offset}` : `Offset ${row.offset}`;
-    return el("li", {}, notice("bad", `${which} of partition ${row.partition} cannot be shown.`, row.unreadable));
+/** The last request for a whole record. They run one at a time, because a list can need hundreds of them at once. */
+let rereading = Promise.resolve();
+
+/** Returns an empty list for records, in which the arrow keys move between the lines and Escape closes the details. */
+export function recordList() {
+  const onkeydown = (event) => {
+    const item = event.target.closest(".records > li");
+    const line = item.querySelector(".line");
+    if (event.key === "Escape" && line?.ariaExpanded === "true") {
+      line.click();
+      line.focus();
+    }
+    if (event.target !== line || event.altKey || event.ctrlKey || event.metaKey) return;
+
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    const lines = [...list.querySelectorAll(".line")];
+    if (step) lines[lines.indexOf(line) + step]?.focus();
+    else if (event.key === "Enter" || event.key === " ") line.click();
+    else return;
+    event.preventDefault();
+  };
+  const list = el("ol", { class: "records", onkeydown });
+  return list;
+}
+
+/**
+ * Returns the item of a record. Of the options, `view` is "text", "tree" or "hex", `pattern` finds the text to
+ * highlight, and `onfilter` is called with a field that the user wants to filter by.
+ */
+export function record(topic, row, options) {
+  if (!row.unreadable) return new RecordItem(topic, row, options).node;
+
+  const which = row.last_offset > row.offset ? `Offsets ${row.offset} to ${row.last_offset}` : `Offset ${row.offset}`;
+  return el("li", {}, notice("bad", `${which} of partition ${row.partition} cannot be shown.`, row.unreadable));
+}
+
+class RecordItem {
+  #topic;
+  #row;
+  #options;
+  #line = el("div", { class: "line", role: "button", tabIndex: 0, "aria-expanded": "false", onclick: (event) => this.#clicked(event) });
+  #detail = null;
+  node = el("li", {}, this.#line);
+
+  constructor(topic, row, options) {
+    this.#topic = topic;
+    this.#row = row;
+    this.#options = options;
+    this.#drawLine(row);
+    if (options.view === "tree") this.#toggle();
+
+    // The list only has the start of a large record, so the match may be in the rest. If that cannot be read, the line
+    // stays as it is, and opening it shows the reason.
+    const hasMatch = options.pattern || row.matches?.length > 0;
+    if (hasMatch && isCut(row) && !this.#line.querySelector("mark")) {
+      this.#whole(this.node).then((whole) => whole && this.#drawLine(whole), () => {});
+    }
   }
-  const cell = (name, ...content) => el("span", { class: name }, el("span", { class: "label" }, `${name} `), content);
-  const said = el("div", { "aria-live": "polite" });
-  const copier = (name, copy) => copyButton(name, `Copy the ${name} at offset ${row.offset}`, () => copy(topic, row), said);
-  return el("li", {}, el("time", { title: utcTime(row.timestamp) }, time(row.timestamp)),
-    cell("partition", String(row.partition)), cell("offset", String(row.offset)),
-    cell("key", short(row.key), row.key?.schema && [" ", schemaLink(`${topic}-key`, row.key)]),
-    el("div", { class: "body" }, valueOf(topic, row, view), headers(row), said),
-    cell("copy", row.value?.bytes > 0 && copier("value", copyValue), copier("record", copyRecord)));
+
+  #clicked({ detail: clickCount }) {
+    // Dragging over a line to select its text also ends in a click.
+    const selection = getSelection();
+    if (clickCount === 0 || selection.isCollapsed || !this.#line.contains(selection.anchorNode)) this.#toggle();
+  }
+
+  async #toggle() {
+    this.#line.ariaExpanded = String(!this.#detail);
+    if (this.#detail) {
+      this.#detail.remove();
+      this.#detail = null;
+      return;
+    }
+
+    const detail = (this.#detail = el("div", { class: "detail" }, this.#details(this.#row, isCut(this.#row))));
+    this.node.append(detail);
+    try {
+      const whole = isCut(this.#row) && await this.#whole(detail);
+      if (whole) detail.replaceChildren(...this.#details(whole, false));
+    } catch (refusal) {
+      detail.querySelector(".loading").replaceWith(failure(refusal));
+    }
+
+    const box = detail.querySelector(".whole > :is(.json, pre)");
+    const mark = box?.querySelector("mark");
+    if (mark && mark.offsetTop > box.clientHeight - 40) box.scrollTop = mark.offsetTop - box.clientHeight / 2;
+  }
+
+  /** Reads the whole record, unless `node` has left the page by the time it is this record's turn. */
+  #whole(node) {
+    const whole = rereading.then(() => node.isConnected && reread(this.#topic, this.#row));
+    rereading = whole.then(() => {}, () => {});
+    return whole;
+  }
+
+  #contents({ key, value, headers }) {
+    const { pattern, view } = this.#options;
+    return {
+      key: new Content(key, { pattern }),
+      value: new Content(value, { pattern, pointers: this.#row.matches, asHex: view === "hex" }),
+      headers: headers.map((header) => Content.ofHeader(header, pattern)),
+    };
+  }
+
+  #drawLine(row) {
+    const { key, value, headers } = this.#contents(row);
+    const cell = (name, ...content) => el("span", { class: name }, el("span", { class: "hidden" }, `${name} `), content);
+    const [day, clock] = time(row.timestamp).split(/(?<= )/);
+    // Headers are only in the details, unless one of them is the reason why the record matches.
+    const header = value.ranges.length + key.ranges.length === 0 && headers.find((parts) => parts.some(({ ranges }) => ranges.length > 0));
+
+    this.#line.replaceChildren(el("time", { title: utcTime(row.timestamp) }, clock ? [el("span", { class: "day" }, day), clock] : day),
+      cell("partition", String(row.partition)), cell("offset", String(row.offset)), cell("key", key.line()),
+      el("span", { class: "body" }, header && el("span", { class: "header" }, header[0].line(), "=", header[1].line()),
+        el("span", { class: "value" }, value.line())));
+  }
+
+  #details(row, isLoading) {
+    const [topic, { partition, offset }] = [this.#topic, row];
+    const { key, value, headers } = this.#contents(row);
+    const label = `Value at offset ${offset}`;
+    const said = el("div", { "aria-live": "polite" });
+    const copier = (name, copy) => copyButton(name, `Copy the ${name} at offset ${offset}`, () => copy(topic, row), said);
+
+    const shown = el("div", { class: "whole" },
+      value.json && !row.value.cut ? new JsonTree(value.json, value.ranges, label, this.#options.onfilter).node : value.block(label),
+      schemaError(row.value), isLoading && el("p", { class: "quiet loading" }, "Loading the rest…"),
+      !isLoading && isCut(row) && el("p", { class: "quiet" }, `Only the first ${bytes(RECORD_BYTES_MAX)} are shown. To see the whole record, run `,
+        command(`ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1`)));
+    const about = el("div", { class: "about" },
+      el("div", { class: "buttons" }, row.value?.bytes > 0 && copier("value", copyValue), copier("record", copyRecord)), said,
+      pairs("Record", [
+        ["Key", [key.block(), schemaError(row.key)]],
+        ["Partition", String(partition)],
+        ["Offset", String(offset)],
+        ["Timestamp", [utcTime(row.timestamp), String(row.timestamp)].map((text) => text && el("div", { class: "unit" }, text))],
+        ["Key size", row.key && bytes(row.key.bytes)],
+        ["Value size", row.value && bytes(row.value.bytes)],
+        ["Key schema", schemaLink(`${topic}-key`, row.key)],
+        ["Value schema", schemaLink(`${topic}-value`, row.value)],
+      ]),
+      headers.length > 0 && [el("h3", {}, "Headers"), pairs("Headers", headers.map((parts) => parts.map((part) => part.block())))],
+      row.headers_left_out > 0 && el("p", { class: "quiet" }, `and ${count(row.headers_left_out)} more`));
+    return [shown, about];
+  }
+}
+
+function isCut({ key, value, headers }) {
+  return Boolean(key?.cut || value?.cut || headers.some((header) => header.key.cut || header.value?.cut));
+}
+
+/** Returns a list of names and values, without the pairs that have no value. */
+function pairs(label, rows) {
+  return el("dl", { "aria-label": label }, rows.map(([name, value]) => (value ? [el("dt", {}, name), el("dd", {}, value)] : null)));
 }
 
 /** Returns a button that confirms a copy for a moment, or shows the failure in `said`. */
 function copyButton(name, label, copy, said) {
+  const text = `Copy ${name}`;
   const onclick = async () => {
     try {
       await copy();
       fill(said);
-      button.textContent = "copied";
-      setTimeout(() => { button.textContent = name; }, COPIED_MS);
+      button.textContent = "Copied";
+      setTimeout(() => { button.textContent = text; }, COPIED_MS);
     } catch (refusal) {
       fill(said, failure(refusal));
     }
   };
-  const button = el("button", { type: "button", class: "small plain", "aria-label": label, onclick }, name);
+  const button = el("button", { type: "button", class: "small", "aria-label": label, onclick }, text);
   return button;
-}
-
-/** Returns the value in part, with a button for all of it. */
-function valueOf(topic, row, view) {
-  if (!row.value?.bytes) return el("p", { class: "value" }, short(row.value));
-  const { partition, offset } = row;
-  const node = el("div", { class: "value" });
-  const toggle = async (isOpen) => {
-    try {
-      draw(isOpen && row.value.cut ? (await reread(topic, row)).value : row.value, isOpen);
-    } catch (refusal) {
-      fill(node, failure(refusal));
-    }
-  };
-  const draw = (value, isOpen) => {
-    const { id, format, error } = value.schema ?? {};
-    const isHex = value.hex !== undefined || (view === "hex" && !format);
-    const json = !isHex && !value.cut && isJson(value.text);
-    const isTree = json && (isOpen || view === "tree");
-    const text = isHex ? hexDump(value.hex ?? hexOf(value.text)) : value.text;
-    const isCut = !isOpen && !isTree && (value.cut || text.length > SHOWN_CHARACTERS);
-    const start = text.slice(0, SHOWN_CHARACTERS);
-    // A hex dump is cut between lines, because half of a byte reads as another byte.
-    const part = !isCut ? text : isHex ? start.replace(/\n.*$/, "\n…") : `${start} …`;
-    const action = isOpen ? "Collapse" : json ? !isTree && "Expand" : isCut && `Show all ${bytes(value.bytes)}`;
-    const label = `Value at offset ${offset}`;
-    fill(node, !isTree && el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": label }, json ? coloured(part) : part),
-      schemaLink(`${topic}-value`, value),
-      action && el("button", { type: "button", class: "small plain", "data-key": "toggle", onclick: () => toggle(!isOpen) }, action),
-      // The tree follows its button, so that Tab moves into it after expanding.
-      isTree && new JsonTree(text, label).node,
-      error && el("p", { class: "hint" }, `Could not decode with schema ${id}: ${error}`),
-      isOpen && value.cut && el("p", { class: "quiet" }, `Only the first ${bytes(RECORD_BYTES_MAX)} are shown. To see the whole record, run `,
-        command(`ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1`)));
-  };
-  draw(row.value, false);
-  return node;
 }
 
 /** Returns the format and the schema id of a decoded key or value, as a link to that version of its subject. */
@@ -85,18 +187,7 @@ function schemaLink(subject, part) {
   return format && el("a", { class: "badge", href: subjectHash(subject, { id }) }, `${format} #${id}`);
 }
 
-function headers({ headers: some, headers_left_out: more }) {
-  if (some.length === 0) return null;
-  return el("ul", { class: "headers", "aria-label": "Headers" },
-    some.map(({ key, value }) => el("li", {}, el("span", { class: "name" }, short(key)), " ", short(value))),
-    more > 0 && el("li", {}, `and ${count(more)} more`));
-}
-
-/** Returns a key or a header on one line. */
-function short(part) {
-  if (part === null) return badge("null");
-  if (part.bytes === 0) return badge("empty");
-  const text = part.text ?? `0x${part.hex}`;
-  const isCut = part.cut || text.length > SHOWN_CHARACTERS;
-  return el("code", {}, text.slice(0, SHOWN_CHARACTERS) + (isCut ? ` … (${bytes(part.bytes)})` : ""));
+function schemaError(part) {
+  const { id, error } = part?.schema ?? {};
+  return error && el("p", { class: "hint" }, `Could not decode with schema ${id}: ${error}`);
 }

@@ -21,7 +21,7 @@ export class Scan {
   #sign;
   #isPaused = false;
 
-  /** Takes ranges `{ partition, low, high }`, without `high` itself, and a filter `{ search, since, until, isolation }`. */
+  /** Takes ranges `{ partition, low, high }`, without `high` itself, and the other parameters of the API. */
   constructor(topic, ranges, filter, isNewestFirst) {
     this.#topic = topic;
     this.#filter = filter;

@@ -4,11 +4,11 @@ import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
 import { el, facts, field, fill, link, notice, partialSum, pending, warningNotices } from "./dom.js";
 import { bytes, count, duration, seconds } from "./format.js";
-import { deletion, form, irreversible, panel } from "./forms.js";
+import { deletion, form, irreversible, outcome, panel } from "./forms.js";
 import { healthBadge } from "./health.js";
 import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
-import { producePanel } from "./produce.js";
+import { produceButton } from "./produce.js";
 import { measure, table } from "./table.js";
 import { bucketColumns, isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
@@ -44,7 +44,7 @@ export function topic(name) {
   const isWritable = !isReadOnly(current.mirror);
   return topicPage(name, "Partitions", refresh, shown, !isInternal(name) && [
     // This user has no page of messages.
-    isWritable && mayHere("write") && !mayHere("read") && producePanel(name, () => {}),
+    isWritable && mayHere("write") && !mayHere("read") && produceButton(name, outcome),
     isWritable && mayHere("alter") && panel("grow", "Add partitions", form(grow,
       el("p", {}, "Adding partitions can change which partition a key maps to, and you cannot remove them later."),
       field("New partition count", total), el("button", { class: "main" }, "Add partitions"))),
