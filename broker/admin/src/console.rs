@@ -54,6 +54,7 @@ assets! {
     "/console/backups.js" = "backups.js" as SCRIPT;
     "/console/topics.js" = "topics.js" as SCRIPT;
     "/console/topic.js" = "topic.js" as SCRIPT;
+    "/console/traffic.js" = "traffic.js" as SCRIPT;
     "/console/mirrors.js" = "mirrors.js" as SCRIPT;
     "/console/messages.js" = "messages.js" as SCRIPT;
     "/console/scan.js" = "scan.js" as SCRIPT;
@@ -72,6 +73,7 @@ assets! {
     "/console/subject.js" = "subject.js" as SCRIPT;
     "/console/diff.js" = "diff.js" as SCRIPT;
     "/console/groups.js" = "groups.js" as SCRIPT;
+    "/console/queues.js" = "queues.js" as SCRIPT;
     "/console/transactions.js" = "transactions.js" as SCRIPT;
     "/console/session.js" = "session.js" as SCRIPT;
     "/console/access.js" = "access.js" as SCRIPT;

@@ -23,9 +23,9 @@ def test_the_pages_have_the_tiered_bytes_and_the_age_of_the_last_backup(console,
     broker.run("produce", "orders", lines="x" * 512 * 1024)
 
     for page, table in ("topics", "Topics"), ("topics/orders/partitions", "Partitions"):
-        console.page(page, "In bucket")
-        console.cells(table, "In bucket", ["1.0 MiB"])
-    console.page("overview", "In bucket", "Last backup", " ago")
+        console.page(page, "Tiered")
+        console.cells(table, "Tiered", ["1.0 MiB"])
+    console.page("overview", "Tiered", "Last backup", " ago")
 
 
 def test_the_backups_page_creates_a_backup_and_shows_how_to_restore_it(console, browser):

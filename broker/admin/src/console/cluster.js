@@ -1,12 +1,13 @@
-// The cluster's health, nodes, reassignments and replica sets, as this node sees them.
+// The cluster's health, nodes, traffic, reassignments and replica sets, as this node sees them.
 
 import { EVERY_MS, get, optional } from "./api.js";
 import { badge, command, el, empty, fill, known, link, pending } from "./dom.js";
-import { bytes, count } from "./format.js";
+import { byteRate, bytes, count, counted } from "./format.js";
 import { panel } from "./forms.js";
 import { healthBadge, healthBanner, showHeaderHealth } from "./health.js";
 import { balanceButton, nodeActions, progressPart } from "./operations.js";
 import { mayOnCluster } from "./permissions.js";
+import { LINE_COUNT_MAX, Plot, fittingSpan } from "./plot.js";
 import { measure, table } from "./table.js";
 
 /** The share above which the health check warns about a disk. */
@@ -16,18 +17,22 @@ export function cluster() {
   const banner = healthBanner();
   const progress = progressPart();
   const nodeList = pending("cluster");
+  const charts = nodeCharts();
   const setList = el("div");
 
   const refresh = async () => {
-    const [shown, moves] = await Promise.all([get("cluster"), optional("cluster", "moves")]);
-    const nodes = shown.nodes.map((node) => ({ ...node, departure: moves?.nodes.find(({ id }) => id === node.id)?.departure }));
+    const [shown, moves, history] = await Promise.all([get("cluster"), optional("cluster", "moves"), optional("cluster", "history")]);
+    const trafficOf = ({ id }) => history?.samples.at(-1)?.nodes.find(({ node }) => node === id);
+    const nodes = shown.nodes.map((node) => ({ ...trafficOf(node), ...node, departure: moves?.nodes.find(({ id }) => id === node.id)?.departure }));
     const maintained = await Promise.all(nodes.filter((node) => node.maintenance).map(({ id }) => optional("cluster", "nodes", id, "maintenance")));
     const mayOperate = mayOnCluster("alter") && nodes.length > 1;
 
     banner.show(shown.health);
     showHeaderHealth(shown);
     balance.hidden = !mayOperate;
-    fill(nodeList, nodesOf(nodes, mayOperate && changed));
+    fill(nodeList, nodesOf(nodes, mayOperate && changed), shown.internal_partitions > 0
+      && el("p", { class: "hint" }, `The counts on this page include ${counted(shown.internal_partitions, "partition")} of internal topics.`));
+    charts.show(history, nodes.map(({ id }) => id).sort((a, b) => a - b));
     progress.show(moves, maintained.filter(Boolean));
     fill(setList, setsOf(shown.replica_sets));
   };
@@ -37,10 +42,30 @@ export function cluster() {
   };
   const balance = balanceButton(changed);
 
-  const node = el("div", {}, banner.node, el("div", { class: "heading" }, el("h2", {}, "Nodes"), balance), nodeList, progress.node,
+  const node = el("div", {}, banner.node, el("h2", {}, "Nodes"), nodeList, progress.node, charts.node,
     panel("sets", "Replica sets", setList),
     el("p", { class: "quiet" }, "To see how close the cluster is to its internal limits, open ", link("#/cluster/limits", "Limits"), "."));
-  return { title: "Cluster", node, refresh, every_ms: EVERY_MS };
+  return { title: "Cluster", actions: [balance], node, refresh, every_ms: EVERY_MS };
+}
+
+/** Returns the `node` of the charts with a line for each node, and `show`. A large cluster has no such charts. */
+function nodeCharts() {
+  const node = el("div", { class: "plots" });
+  let charted = null;
+  let plots = [];
+
+  const show = (history, ids) => {
+    if (charted !== ids.join()) {
+      charted = ids.join();
+      const plot = (title, field) => new Plot(title, Object.fromEntries(ids.map((id) => [field + id, `node ${id}`])), byteRate, { base: 1024 });
+      plots = ids.length > LINE_COUNT_MAX ? [] : [plot("Throughput in", "received"), plot("Throughput out", "sent")];
+      node.replaceChildren(...plots.map((one) => one.node));
+    }
+    const fieldsOf = ({ node: id, received, sent }) => [[`received${id}`, received], [`sent${id}`, sent]];
+    const samples = history?.samples.map(({ at_ms, nodes }) => ({ at_ms, ...Object.fromEntries(nodes.flatMap(fieldsOf)) }));
+    plots.forEach((plot) => plot.show(history && { ...history, samples }, fittingSpan(history)));
+  };
+  return { node, show };
 }
 
 /** Returns the used part of the file system of a node's data directory, as a bar with its numbers. */
@@ -79,7 +104,10 @@ function nodesOf(nodes, changed) {
     { name: "Node", kind: "number", of: ({ id }) => String(id) },
     { name: "State", of: stateOf },
     { name: "Disk usage", kind: "name", by: diskShare, of: diskUse },
+    measure("Leaders", "leaders"),
     nodes.length > 1 && measure("Replicas", "copies"),
+    measure("In", "received", byteRate),
+    measure("Out", "sent", byteRate),
     nodes.some(({ rack }) => rack) && { name: "Rack", of: ({ rack }) => rack ?? "–" },
     { name: "Kafka", of: (node) => address(node, "kafka") },
     { name: "Native", of: (node) => address(node, "native") },

@@ -1,16 +1,19 @@
-// The dead letters of a queue: how many there are, a link to read them, and the form that moves them back.
+// The dead letters of a queue: how many there are, a link to read them, and the dialog that moves them back.
 
 import { change, optional } from "./api.js";
 import { el, field, fill, link, notice } from "./dom.js";
 import { counted } from "./format.js";
-import { form, panel } from "./forms.js";
+import { dialog, pageButton } from "./forms.js";
 import { topicHash } from "./topics.js";
 
 const TOPIC_SETTING = "errors.deadletterqueue.topic.name";
 /** The letters that one request moves. A request has a time limit, so a large redrive takes several. */
 const STEP_COUNT = 250;
 
-/** Returns the section of a group's page: its `node`, which is hidden until `refresh` has found the settings. */
+/**
+ * Returns the section of a queue's page: its `node` and its `redrive` button, which `refresh` shows if they apply.
+ * `refresh` returns the number of letters, or null if it is unknown.
+ */
 export function deadLetters(group) {
   const summary = el("div");
   let waiting = 0;
@@ -25,11 +28,13 @@ export function deadLetters(group) {
     node.hidden = !settings;
     redrive.hidden = !described || !may("read") || !may("delete");
     fill(summary, summaryOf(topic, described, waiting, may("read")));
+    return described && !described.missing ? waiting : null;
   };
 
-  const redrive = redrivePanel(group, () => waiting, refresh);
-  const node = el("div", { id: "dead-letters", hidden: true }, el("h2", {}, "Dead letters"), summary, redrive);
-  return { node, refresh };
+  const redrive = pageButton("redrive", "Redrive dead letters", () => redriveDialog(group, () => waiting, refresh), "main");
+  redrive.hidden = true;
+  const node = el("div", { id: "dead-letters", hidden: true }, el("h2", {}, "Dead letters"), summary);
+  return { node, redrive, refresh };
 }
 
 function summaryOf(topic, described, waiting, mayRead) {
@@ -41,7 +46,7 @@ function summaryOf(topic, described, waiting, mayRead) {
     waiting > 0 && mayRead && link(topicHash(topic), "Inspect them"));
 }
 
-function redrivePanel(group, waiting, done) {
+function redriveDialog(group, waiting, done) {
   const limit = el("input", { type: "number", min: 1, placeholder: "all", id: "redrive-count" });
   const named = el("input", { placeholder: group, id: "redrive-topics" });
   const source = el("input", { placeholder: `dlq.${group}`, id: "redrive-source" });
@@ -64,12 +69,12 @@ function redrivePanel(group, waiting, done) {
     return [notice(moved > 0 ? "good" : "", `Moved ${counted(moved, "dead letter")} back to ${target}.`),
       step.stuck.map((letter) => stuckNotice(step.dead_letter_topic, letter))];
   };
-  return panel("redrive", "Redrive dead letters", form(send,
+  dialog("Redrive dead letters", send, [
     el("p", {}, "Each job goes back to the end of its partition with a fresh set of attempts, and its dead letter is deleted."),
     field("Number of letters", limit, "oldest first; leave empty to move all of them"),
     field("Topics", named, "where jobs may be written; only needed if the queue reads topics with other names"),
     field("Dead-letter topic", source, "where the letters may come from; only needed if that topic has another name"),
-    el("button", { class: "main" }, "Redrive")));
+  ], el("button", { class: "main" }, "Redrive"));
 }
 
 function stuckNotice(topic, { partition, offset, reason }) {

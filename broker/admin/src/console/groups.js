@@ -1,26 +1,24 @@
-// The groups of all nodes, with their lag and their jobs: all groups, the groups of one topic, and one group.
+// The groups of all nodes, with their lag: all groups, the groups of one topic, and one group.
 
 import { EVERY_MS, get, optional } from "./api.js";
 import { deadLetters } from "./dead_letters.js";
-import { atLeast, badge, command, el, empty, facts, fill, known, link, notice, partialSum, pending } from "./dom.js";
+import { atLeast, badge, command, el, empty, facts, fill, link, notice, partialSum, pending } from "./dom.js";
 import { count, seconds } from "./format.js";
 import { deletion } from "./forms.js";
 import { missingPart } from "./health.js";
 import { mayHere } from "./permissions.js";
-import { Plot, fittingSpan } from "./plot.js";
-import { resetPanel } from "./reset.js";
+import { Plot, fittingSpan, withLatest } from "./plot.js";
+import { resetButton } from "./reset.js";
 import { measure, table, textFilter } from "./table.js";
 import { TOPIC_COLUMN, tabBar, topicHash, topicPage } from "./topics.js";
 
-export const GROUP_COLUMN = { name: "Group", of: ({ group: name }) => link(groupHash(name), name) };
+export const GROUP_COLUMN = { name: "Group", of: ({ group: name, jobs }) => link(groupHash(name, Boolean(jobs)), name) };
 export const LAG_COLUMNS = [
   measure("Lag", "lag", (value, { uncommitted_partitions }) => `${uncommitted_partitions > 0 ? "at least " : ""}${count(value)}`),
   measure("Time lag", "lag_seconds", (value, lag) => (lag.untimed_partitions + lag.uncommitted_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
 ];
 
-const TABS = [["Offsets", "", "describe"], ["Settings", "/settings", "describe-configs"]];
-const JOB_COUNTS = [["Waiting", "waiting"], ["Locked", "locked"], ["Retried", "retried"], ["Blocked by key", "key_blocked"],
-  ["Dead", "dead"], ["Expired", "expired"]];
+const SETTINGS_TAB = ["Settings", "/settings", "describe-configs"];
 
 /** Returns the plots of the lag in records and in time. */
 export function lagPlots() {
@@ -30,8 +28,13 @@ export function lagPlots() {
   ];
 }
 
-function groupHash(name) {
-  return `#/groups/${encodeURIComponent(name)}`;
+export function groupHash(name, isQueue) {
+  return `#/${isQueue ? "queues" : "groups"}/${encodeURIComponent(name)}`;
+}
+
+/** Returns the banner for a list of groups that lacks some of them or of their numbers. */
+export function incompleteNotice({ missing, complete }) {
+  return missingPart(missing) || (!complete && notice("", "Some groups may be missing.", "Run `ouzel group list` to see them all."));
 }
 
 function stateBadge(state) {
@@ -61,7 +64,7 @@ function filteredList(path, none, example) {
 
   const refresh = async () => {
     listed = await get(...path);
-    fill(banner, missingPart(listed.missing) || (!listed.complete && notice("", "Some groups may be missing.", "Run `ouzel group list` to see them all.")));
+    fill(banner, incompleteNotice(listed));
     draw();
   };
   return { node: el("div", {}, banner, el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, lagging, " Only groups with lag")), list), refresh };
@@ -75,67 +78,91 @@ function listOf({ groups: all, complete }, rows, none, example) {
   if (all.length === 0) return complete && empty(none, "To start one, run ", command(`ouzel consume ${example} --group readers`));
   if (rows.length === 0) return empty("No groups match the filter.", `Clear the filter to see all ${count(all.length)}.`);
 
-  return [table("Groups", [
+  return table("Groups", [
     GROUP_COLUMN,
     { name: "State", of: ({ state }) => stateBadge(state) },
     { name: "Topics", of: ({ topics, topics_left_out: more }) => [links(topics, topicHash), more > 0 && ` and ${count(more)} more`] },
     { name: "Type", of: ({ kind, protocol_type }) => (protocol_type && !["consumer", "share"].includes(protocol_type) ? `${kind}, ${protocol_type}` : kind) },
     measure("Members", "members"),
     ...LAG_COLUMNS,
-  ], rows), queuesOf(rows)];
+  ], rows);
 }
 
-function queuesOf(rows) {
-  const queues = rows.filter(({ jobs }) => jobs).map((row) => ({ ...row, ...row.jobs }));
-  const columns = [GROUP_COLUMN, ...JOB_COUNTS.map(([name, key]) => measure(name, key)), { ...LAG_COLUMNS[1], name: "Oldest" }];
-  return queues.length > 0 && [el("h2", {}, "Queues"), table("Queues", columns, queues)];
+/** Returns the total lag of a group in the form of its row in a list. */
+export function lagOf({ offsets, left_out }) {
+  const committed = offsets.filter(({ committed_offset }) => committed_offset !== null);
+  if (committed.length === 0 || left_out > 0 || committed.some(({ lag }) => lag === null)) return { lag: null, lag_seconds: null };
+
+  const longest = Math.max(...committed.map(({ lag_seconds }) => lag_seconds));
+  const untimed_partitions = committed.filter(({ lag_seconds }) => lag_seconds === null).length;
+  return {
+    lag: committed.reduce((sum, { lag }) => sum + lag, 0),
+    lag_seconds: longest > 0 || untimed_partitions === 0 ? longest : null,
+    untimed_partitions,
+    uncommitted_partitions: offsets.length - committed.length,
+  };
 }
 
-export function group(name) {
-  const summary = pending(name);
+function lagCharts() {
   const plots = lagPlots();
-  const plotRow = el("div", { class: "plots", hidden: true }, plots.map((plot) => plot.node));
+  const show = (history, shown) => {
+    const current = withLatest(history, lagOf(shown));
+    plots.forEach((plot) => plot.show(current, fittingSpan(current)));
+  };
+  return { node: el("div", { class: "plots" }, plots.map((plot) => plot.node)), show };
+}
+
+/** Returns the main page of a group. `queues.js` passes the summary and the charts of a queue. */
+export function group(name, { isQueue = false, summaryOf = consumerSummary, charts = lagCharts() } = {}) {
+  const summary = pending(name);
+  const plotRow = Object.assign(charts.node, { hidden: true });
   const tables = el("div");
   const letters = deadLetters(name);
 
   const refresh = async () => {
     const [shown, history] = await Promise.all([get("groups", name), optional("groups", name, "history")]);
-    fill(summary, summaryOf(shown));
+    if (!summary.isConnected) return;
+    if (Boolean(shown.jobs) !== isQueue) return location.replace(groupHash(name, !isQueue));
+
+    const letterCount = isQueue && mayHere("describe-configs") ? await letters.refresh() : null;
+    const isPartial = shown.offsets.some(({ end_offset }) => end_offset === null);
+    fill(summary, isPartial && notice("bad", "Lag is unknown for some partitions.", "They are offline or have been deleted."),
+      summaryOf(shown, history, letterCount));
     fill(tables, tablesOf(shown));
     plotRow.hidden = false;
-    plots.forEach((plot) => plot.show(history, fittingSpan(history)));
-    if (shown.jobs && mayHere("describe-configs")) await letters.refresh();
+    charts.show(history, shown);
   };
 
-  return groupPage(name, "Offsets", refresh, summary, plotRow, letters.node, tables,
-    mayHere("read") && resetPanel(name, refresh),
-    mayHere("delete") && deletion("group", name, "Deleting a group removes all of its committed offsets. Stop its consumers first."));
+  const actions = [letters.redrive, mayHere("read") && resetButton(name, refresh),
+    mayHere("delete") && deletion("group", name, "Deleting a group removes all of its committed offsets. Stop its consumers first.")];
+  return { ...groupPage(name, isQueue ? "Jobs" : "Offsets", refresh, summary, plotRow, letters.node, tables), actions };
 }
 
 /** Returns one page of a group, with tabs that lead to the others. */
 export function groupPage(name, here, refresh, ...children) {
-  const node = el("div", {}, tabBar("Group pages", TABS, groupHash(name), here), children);
-  return { title: `${name} – ${here}`, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+  const isQueue = /^#\/?queues/.test(location.hash);
+  const tabs = [[isQueue ? "Jobs" : "Offsets", "", "describe"], SETTINGS_TAB];
+  const node = el("div", {}, tabBar("Group pages", tabs, groupHash(name, isQueue), here), children);
+  const list = isQueue ? link("#/queues", "Queues") : link("#/groups", "Groups");
+  return { title: `${name} – ${here}`, path: [list, ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
-function summaryOf({ state, kind, assignor, epoch, members, offsets, jobs, left_out }) {
+function consumerSummary({ state, kind, assignor, epoch, members, offsets, left_out }) {
   const lags = offsets.filter(({ committed_offset }) => committed_offset !== null).map(({ lag }) => lag);
   const isPartial = offsets.some(({ end_offset }) => end_offset === null);
-  return [
-    isPartial && notice("bad", "Lag is unknown for some partitions.", "They are offline or have been deleted."),
-    facts([
-      ["State", stateBadge(state)],
-      ["Lag", el("span", { class: "total-lag" }, lags.length > 0 ? partialSum(lags, isPartial || left_out > 0, count) : "–")],
-      ["Members", count(members.length)],
-      ["Type", kind],
-      ["Assignor", assignor || "–"],
-      ["Epoch", String(epoch ?? "–")],
-    ]),
-    jobs && facts(JOB_COUNTS.map(([name, key]) => [name, known(jobs[key], count)])),
-  ];
+  return facts([
+    ["State", stateBadge(state)],
+    ["Lag", el("span", { class: "total-lag" }, lags.length > 0 ? partialSum(lags, isPartial || left_out > 0, count) : "–")],
+    ["Members", count(members.length)],
+    ["Type", kind],
+    ["Assignor", assignor || "–"],
+    ["Epoch", String(epoch ?? "–")],
+  ]);
 }
 
 function tablesOf({ members, offsets, jobs }) {
+  const noMembers = jobs ? empty("The queue has no workers.", "Its jobs wait until one joins.")
+    : empty("The group has no members.", "The next consumer to join will resume from the committed offsets.");
   const numbers = (assigned) => assigned.map(({ topic, partitions }) => `${topic} ${partitions.join(", ")}`).join("; ") || "none";
   return [
     el("h2", {}, "Partitions"),
@@ -148,8 +175,8 @@ function tablesOf({ members, offsets, jobs }) {
         ...LAG_COLUMNS,
         !jobs && { name: "Member", of: ({ member }) => (member === null ? "–" : el("code", {}, member)) },
       ], offsets),
-    el("h2", {}, "Members"),
-    members.length === 0 ? empty("The group has no members.", "The next consumer to join will resume from the committed offsets.")
+    el("h2", {}, jobs ? "Workers" : "Members"),
+    members.length === 0 ? noMembers
       : table("Members", [
         { name: "Client", of: ({ client }) => client || "–" },
         { name: "Member", of: ({ member }) => el("code", {}, member) },

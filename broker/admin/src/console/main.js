@@ -3,6 +3,7 @@
 
 import { EVERY_MS, get, optional } from "./api.js";
 import { badge, el, failure, fill, link, notice, pending } from "./dom.js";
+import { announce, outcome } from "./forms.js";
 import { showHeaderHealth } from "./health.js";
 import { current, mirrorsByTopic } from "./mirrors.js";
 import { overview } from "./overview.js";
@@ -12,6 +13,7 @@ import { messages } from "./messages.js";
 import { schemas, topicSchemas } from "./schemas.js";
 import { subject } from "./subject.js";
 import { group, groups, readers } from "./groups.js";
+import { queue, queues } from "./queues.js";
 import { transactions } from "./transactions.js";
 import { settings } from "./settings.js";
 import { cluster } from "./cluster.js";
@@ -37,7 +39,10 @@ const ROUTES = [
   [/^schemas$/, schemas],
   [/^schemas\/([^/]+)$/, subject],
   [/^groups$/, groups],
-  [/^groups\/([^/]+)$/, group],
+  [/^groups\/([^/]+)$/, (name) => group(name)],
+  [/^queues$/, queues],
+  [/^queues\/([^/]+)$/, queue],
+  [/^queues\/([^/]+)\/settings$/, (name) => settings("group", name)],
   [/^transactions$/, transactions],
   [/^cluster$/, cluster],
   [/^cluster\/limits$/, limits],
@@ -54,7 +59,7 @@ const main = document.getElementById("main");
 const state = document.getElementById("state");
 let end = () => {};
 
-/** Returns the page for the part of the URL after the `#`: `{ title, path, node, refresh, every_ms, end }`. */
+/** Returns the page for the part of the URL after the `#`: `{ title, path, actions, node, refresh, every_ms, end }`. */
 function pageOf(hash) {
   const [path, query] = hash.replace(/^#\/?/, "").split("?");
   for (const [pattern, page] of ROUTES) {
@@ -69,7 +74,7 @@ function show() {
   if (["", "#/", "#main"].includes(location.hash)) return location.replace(mayOnCluster("describe") ? "#/overview" : "#/topics");
 
   const { hash } = location;
-  const [, kind, name] = /^#\/?(topics|groups)\/([^/?]+)/.exec(hash) ?? [];
+  const [, kind, name] = /^#\/?(topics|groups|queues)\/([^/?]+)/.exec(hash) ?? [];
   display(() => (kind ? awaitingPermissions(kind, decodeURIComponent(name), hash) : pageOf(hash)));
 }
 
@@ -77,13 +82,14 @@ function show() {
 function awaitingPermissions(kind, name, hash) {
   const node = pending(name);
   const refresh = async () => {
-    const [{ operations }, mirrors] = await Promise.all([get("session", kind, name), kind === "topics" ? mirrorsByTopic() : null]);
+    const resource = kind === "queues" ? "groups" : kind;
+    const [{ operations }, mirrors] = await Promise.all([get("session", resource, name), kind === "topics" ? mirrorsByTopic() : null]);
     if (!node.isConnected) return;
     permissions.here = operations;
     current.mirror = mirrors?.get(name);
     display(() => pageOf(hash));
   };
-  return { title: name, path: [link(`#/${kind}`, kind === "topics" ? "Topics" : "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+  return { title: name, path: [link(`#/${kind}`, { topics: "Topics", groups: "Groups", queues: "Queues" }[kind]), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
 function display(createPage) {
@@ -110,7 +116,8 @@ function display(createPage) {
   }
   document.title = `${page.title} – ouzel`;
   const trouble = el("div");
-  fill(main, el("h1", {}, page.path ?? page.title), trouble, page.node);
+  const title = el("div", { class: "title" }, el("h1", {}, page.path ?? page.title), el("div", { class: "actions" }, page.actions));
+  fill(main, title, outcome, trouble, page.node);
   end = refreshing(page, trouble);
 }
 
@@ -176,12 +183,14 @@ async function sayState() {
 addEventListener("hashchange", () => {
   // The link that skips to the content names an element and not a page.
   if (location.hash === "#main") return;
+  announce();
   show();
   scrollTo(0, 0);
 });
 addEventListener("unauthorized", () => {
   if (!permissions.session || location.hash === "#/login") return;
   permissions.session = null;
+  announce();
   saySession();
   sayState();
   show();

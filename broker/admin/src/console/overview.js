@@ -7,11 +7,17 @@ import { byteRate, bytes, count, duration, latency, numbered, rate, seconds } fr
 import { GROUP_COLUMN, LAG_COLUMNS, lagPlots } from "./groups.js";
 import { healthBanner, showHeaderHealth } from "./health.js";
 import { Plot, SPANS_MS, fittingSpan } from "./plot.js";
+import { queuesFact, queuesOf } from "./queues.js";
 import { table } from "./table.js";
 import { TOPIC_COLUMN, TRAFFIC_COLUMNS } from "./topics.js";
 
 /** The broker takes a sample this often. */
 const EVERY_MS = 5000;
+/** The broker measures the lag once in this many samples. */
+const SAMPLES_PER_LAG = 3;
+/** Until a new node has this many samples, the page refreshes faster, so that it shows each one right away. */
+const FIRST_SAMPLE_COUNT = 6;
+const FIRST_EVERY_MS = 1500;
 const RANK_COUNT_MAX = 5;
 const CLIENT_COLUMN = { name: "Client", of: ({ client, host }) => el("span", { title: `${client} at ${host}` }, client, " ", el("span", { class: "hint" }, host)) };
 
@@ -32,10 +38,12 @@ export function overview() {
     lagTime,
   ];
   let history = null;
+  let lags = null;
   const draw = () => {
-    plots.forEach((plot) => plot.show(history, Number(span.value) || fittingSpan(history)));
+    plots.forEach((plot) => plot.show([lag, lagTime].includes(plot) ? lags : history, Number(span.value) || fittingSpan(history)));
     const missing = [...new Set(history?.samples.flatMap(({ missing_nodes }) => missing_nodes))].sort((a, b) => a - b);
-    fill(gaps, missing.length === 0 ? "Charts include all nodes." : `Shaded periods are missing data from ${numbered("node", missing)}.`);
+    fill(gaps, missing.length === 0 ? "Charts include all nodes." : `Shaded periods are missing data from ${numbered("node", missing)}.`,
+      " Throughput counts all client traffic, whereas topics only count their records.");
   };
   const span = select([["", "auto"], ...SPANS_MS.map((ms) => [ms, `last ${seconds(ms / 1000)}`])], { id: "field-period", onchange: draw });
 
@@ -49,32 +57,57 @@ export function overview() {
     fill(rankings, rankingsOf(topics, clients, groups));
     fill(own, ownNode(cluster));
     history = sampled;
+    lags = sampled && lagHistory(sampled, groups);
     draw();
   };
 
   const row = (some) => el("div", { class: "plots" }, some.map((plot) => plot.node));
   const node = el("div", {}, banner.node, summary, el("div", { class: "heading" }, gaps, el("label", { class: "quiet unit" }, "Time range ", span)),
     row(plots.slice(0, 3)), rankings, row(plots.slice(3)), own);
-  return { title: "Overview", node, refresh, every_ms: EVERY_MS };
+  return { title: "Overview", node, refresh, get every_ms() { return history?.samples.length < FIRST_SAMPLE_COUNT ? FIRST_EVERY_MS : EVERY_MS; } };
 }
 
-function summaryOf({ nodes, bucket }, topics, groups) {
+/**
+ * Returns the history of the total lag. The broker measures it less often than the traffic and repeats it meanwhile, so
+ * we drop the repeats, and take the newest point from the same `groups` as the ranking.
+ */
+function lagHistory({ every_ms, samples }, groups) {
+  const isSame = (a, b) => a.lag === b?.lag && a.lag_seconds === b?.lag_seconds;
+  const isRepeat = (sample, index) => isSame(sample, samples[index - 1]) && !isSame(sample, samples[index - SAMPLES_PER_LAG]);
+  const earlier = samples.slice(0, -1).filter((sample, index) => !isRepeat(sample, index));
+  const newest = { at_ms: Date.now(), ...samples.at(-1), ...(groups && totalLag(groups)) };
+  return { every_ms, samples: [...earlier, newest].map(({ at_ms, lag, lag_seconds }) => ({ at_ms, lag, lag_seconds })) };
+}
+
+function totalLag({ groups, complete }) {
+  if (!complete || groups.some(({ unknown_partitions }) => unknown_partitions > 0)) return { lag: null, lag_seconds: null };
+  const longest = groups.reduce((most, { lag_seconds }) => Math.max(most, lag_seconds), 0);
+  const isTimed = longest > 0 || groups.every(({ untimed_partitions }) => untimed_partitions === 0);
+  return { lag: groups.reduce((sum, { lag }) => sum + lag, 0), lag_seconds: isTimed ? longest : null };
+}
+
+function summaryOf({ nodes, bucket, partitions, internal_partitions }, topics, groups) {
+  // As in the health summary, a node is up if it has responded to the health check.
+  const upCount = nodes.filter(({ state, live }) => (state ? !["down", "silent"].includes(state) : live)).length;
+  const queues = groups ? queuesOf(groups.groups, topics) : [];
   const total = (value, format) => known(topics, ({ topics: all, left_out }) =>
     partialSum(all.filter(({ internal }) => !internal).map(value), left_out > 0, format));
   return facts([
-    ["Nodes", link("#/cluster", `${nodes.filter(({ live }) => live).length} of ${nodes.length} up`)],
+    ["Nodes", link("#/cluster", `${upCount} of ${nodes.length} up`)],
     ["Topics", link("#/topics", total(() => 1, count))],
-    ["Partitions", total((topic) => topic.partitions, count)],
+    // The health summary counts the internal partitions too.
+    ["Partitions", [count(partitions), internal_partitions > 0 && [" ", el("span", { class: "hint" }, `(${count(internal_partitions)} internal)`)]]],
     ["Records", total((topic) => topic.records, count)],
     ["Size before replication", total((topic) => topic.bytes, bytes)],
     ["Groups", link("#/groups", known(groups, ({ groups: all, complete }) => partialSum([all.length], !complete, count)))],
+    ...(queues.length > 0 ? [["Queues", queuesFact(queues, partialSum([queues.length], !groups.complete, count))]] : []),
     ...(bucket ? bucketFacts(bucket) : []),
   ]);
 }
 
 function bucketFacts({ url, remote_bytes, last_backup_age_ms: age }) {
   return [
-    ["In bucket", el("span", { title: url }, bytes(remote_bytes))],
+    ...(remote_bytes > 0 ? [["Tiered", el("span", { title: `Records in tiered storage at ${url}, not counting backups` }, bytes(remote_bytes))]] : []),
     ["Last backup", link("#/backups", age === null ? "none found" : `${duration(age)} ago`)],
   ];
 }

@@ -1,4 +1,5 @@
-// A line plot of the last hour or a part of it, drawn as SVG. Knows values and times, but not their meaning.
+// Line plots and sparklines of the last hour or a part of it, drawn as SVG. They know values and times, but not their
+// meaning.
 
 import { el } from "./dom.js";
 import { seconds, time } from "./format.js";
@@ -7,16 +8,53 @@ const NAMESPACE = "http://www.w3.org/2000/svg";
 const HEIGHT = 150;
 const MARGIN = { top: 8, right: 10, bottom: 18, left: 76 };
 /** The classes for the colours of the lines. */
-const KINDS = ["a", "b"];
+const KINDS = ["a", "b", "c", "d", "e", "f"];
+const SPARKLINE = { width: 100, height: 26 };
 /** A line has a gap where this many samples are missing. */
 const GAP_SAMPLE_COUNT = 4;
 
+export const LINE_COUNT_MAX = KINDS.length;
 export const SPANS_MS = [60_000, 300_000, 900_000, 3_600_000];
+/** The periods that a plot picks by itself. There are more of them, so that a new node's plots are not mostly empty. */
+const FITTING_SPANS_MS = [...SPANS_MS, 15_000, 30_000, 180_000, 1_800_000].sort((a, b) => a - b);
 
 /** Returns the shortest period that has all samples of a history. */
 export function fittingSpan(history) {
   const age_ms = history?.samples.length > 0 ? history.samples.at(-1).at_ms - history.samples[0].at_ms : 0;
-  return SPANS_MS.find((ms) => age_ms <= ms) ?? SPANS_MS.at(-1);
+  return FITTING_SPANS_MS.find((ms) => age_ms <= ms) ?? SPANS_MS.at(-1);
+}
+
+/**
+ * Returns a history that ends with the current `values`. A page that also shows them as numbers uses this, because the
+ * last sample may be many seconds old.
+ */
+export function withLatest(history, values) {
+  if (!history) return null;
+  const last = history.samples.at(-1);
+  // The browser's clock may differ from the broker's.
+  const at_ms = last ? Math.min(Math.max(Date.now(), last.at_ms + 1), last.at_ms + history.every_ms) : Date.now();
+  return { ...history, samples: [...history.samples, { ...values, at_ms }] };
+}
+
+/** Returns the samples in the last `span_ms` of a history, each with the values of these fields. */
+function pointsOf(history, span_ms, keys) {
+  const samples = history?.samples.filter(({ at_ms }) => history.samples.at(-1).at_ms - at_ms <= span_ms) ?? [];
+  return samples.map((sample, index) => ({
+    at: sample.at_ms,
+    values: keys.map((key) => sample[key] ?? null),
+    isPartial: sample.missing_nodes?.length > 0,
+    followsGap: sample.at_ms - samples[index - 1]?.at_ms > GAP_SAMPLE_COUNT * history.every_ms,
+  }));
+}
+
+/** Returns the shapes of the line through one of the values of each point. */
+function shapesOf(points, index, kind, x, y) {
+  return runs(points, ({ values }) => values[index] !== null).flatMap((run) => {
+    const at = run.map((point) => `${x(point.at).toFixed(1)},${y(point.values[index]).toFixed(1)}`).join(" ");
+    // A value between two gaps is a dot.
+    if (run.length === 1) return svg("circle", { class: kind, cx: x(run[0].at), cy: y(run[0].values[index]), r: 2 });
+    return [svg("polygon", { class: kind, points: `${x(run[0].at)},${y(0)} ${at} ${x(run.at(-1).at)},${y(0)}` }), svg("polyline", { class: kind, points: at })];
+  });
 }
 
 function svg(name, attributes = {}, text) {
@@ -54,10 +92,10 @@ export class Plot {
 
   /**
    * Creates a plot. `lines` maps fields of the samples to their names. `format` turns a value into text, and `absent` is
-   * the text for null.
+   * the text for null. `kinds` are the classes for the colours of the lines.
    */
-  constructor(title, lines, format, { base = 10, least = 2, absent = "unknown" } = {}) {
-    this.#lines = Object.entries(lines).map(([key, name], index) => ({ key, name, kind: KINDS[index] }));
+  constructor(title, lines, format, { base = 10, least = 2, absent = "unknown", kinds = KINDS } = {}) {
+    this.#lines = Object.entries(lines).map(([key, name], index) => ({ key, name, kind: kinds[index] }));
     this.#absent = absent;
     this.#format = format;
     this.#axis = { base, least };
@@ -70,14 +108,8 @@ export class Plot {
 
   /** Draws the end of a history, which may be null. A value of null is a gap. Samples that lack nodes are shaded. */
   show(history, span_ms) {
-    const samples = history?.samples.filter(({ at_ms }) => history.samples.at(-1).at_ms - at_ms <= span_ms) ?? [];
     this.#span_ms = span_ms;
-    this.#points = samples.map((sample, index) => ({
-      at: sample.at_ms,
-      values: this.#lines.map(({ key }) => sample[key] ?? null),
-      isPartial: sample.missing_nodes?.length > 0,
-      followsGap: sample.at_ms - samples[index - 1]?.at_ms > GAP_SAMPLE_COUNT * history.every_ms,
-    }));
+    this.#points = pointsOf(history, span_ms, this.#lines.map(({ key }) => key));
     this.#draw();
   }
 
@@ -124,16 +156,7 @@ export class Plot {
       node.append(svg("text", { x: x(newest - age_ms), y: HEIGHT - 3, "text-anchor": anchor }, step === 0 ? "now" : `−${seconds(age_ms / 1000)}`));
     }
 
-    this.#lines.forEach(({ kind }, index) => {
-      for (const run of runs(this.#points, ({ values }) => values[index] !== null)) {
-        const at = run.map((point) => `${x(point.at).toFixed(1)},${y(point.values[index]).toFixed(1)}`);
-        node.append(svg("polygon", { class: kind, points: `${x(run[0].at)},${y(0)} ${at.join(" ")} ${x(run.at(-1).at)},${y(0)}` }));
-        // A value between two gaps is a dot.
-        if (run.length === 1) node.append(svg("circle", { class: kind, cx: x(run[0].at), cy: y(run[0].values[index]), r: 1.5 }));
-        else node.append(svg("polyline", { class: kind, points: at.join(" ") }));
-      }
-    });
-
+    node.append(...this.#lines.flatMap(({ kind }, index) => shapesOf(this.#points, index, kind, x, y)));
     node.append(this.#cursor, this.#moment);
     this.#frame.replaceChildren(node);
     this.#point(this.#pointer);
@@ -153,6 +176,32 @@ export class Plot {
     this.#cursor.setAttribute("transform", `translate(${x(point.at)})`);
     this.#moment.setAttribute("x", x(point.at) + (pointer > width / 2 ? -56 : 6));
     this.#moment.textContent = time(point.at).slice(11, 19);
+  }
+}
+
+/** A small plot of one field without axes, beside its name and its newest value. */
+export class Sparkline {
+  #key;
+  #format;
+  #kind;
+  #value = el("b", {}, "–");
+  #drawing = svg("svg", { viewBox: `0 0 ${SPARKLINE.width} ${SPARKLINE.height}`, preserveAspectRatio: "none", "aria-hidden": "true" });
+
+  constructor(name, key, format, kind = KINDS[0]) {
+    [this.#key, this.#format, this.#kind] = [key, format, kind];
+    this.node = el("span", { class: "sparkline" }, el("span", {}, `${name} `, this.#value), this.#drawing);
+  }
+
+  /** Draws the end of a history across the whole width. */
+  show(history, span_ms) {
+    const points = pointsOf(history, span_ms, [this.#key]);
+    const newest = points.at(-1)?.values[0] ?? null;
+    this.#value.textContent = newest === null ? "unknown" : this.#format(newest);
+
+    const top = Math.max(1, ...points.map(({ values }) => values[0]));
+    const x = (at) => SPARKLINE.width * (1 - (points.at(-1).at - at) / (points.at(-1).at - points[0].at || 1));
+    const y = (value) => SPARKLINE.height - 1 - ((SPARKLINE.height - 3) * value) / top;
+    this.#drawing.replaceChildren(...shapesOf(points, 0, this.#kind, x, y));
   }
 }
 

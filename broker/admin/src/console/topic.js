@@ -1,16 +1,17 @@
-// One topic: its summary, its partitions, and forms to add partitions, to empty the topic and to delete it.
+// One topic: its summary, its traffic and its partitions.
 
-import { change, get } from "./api.js";
+import { get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
-import { el, facts, field, fill, link, notice, partialSum, pending, warningNotices } from "./dom.js";
+import { el, facts, fill, link, notice, partialSum, pending, warningNotices } from "./dom.js";
 import { bytes, count, duration, seconds } from "./format.js";
-import { deletion, form, irreversible, outcome, panel } from "./forms.js";
+import { outcome } from "./forms.js";
 import { healthBadge } from "./health.js";
 import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
 import { produceButton } from "./produce.js";
 import { measure, table } from "./table.js";
 import { bucketColumns, isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
+import { trafficCharts } from "./traffic.js";
 
 /** The partition states that need attention, worst first. */
 const RESTORING = "the topic is being restored from a backup, and clients cannot use it until that has finished";
@@ -24,35 +25,17 @@ const STABLE_COLUMNS = [
 
 export function topic(name) {
   const shown = pending(name);
-  const total = el("input", { type: "number", required: true, id: "grow-total" });
+  const charts = trafficCharts(name);
+  const list = el("div");
   const refresh = async () => {
-    const topic = await get("topics", name);
-    total.min = total.placeholder = topic.partitions.length + 1;
+    const [topic] = await Promise.all([get("topics", name), charts.refresh()]);
     fill(shown, described(topic));
+    fill(list, partitionsOf(topic));
   };
-  const grow = async () => {
-    const { partial_failure } = await change("PATCH", ["topics", name], { partitions: Number(total.value) });
-    await refresh();
-    return notice("good", `The topic now has ${total.value} partitions.`, partial_failure);
-  };
-  const deleteRecords = async () => {
-    await change("DELETE", ["topics", name, "records"]);
-    await refresh();
-    return notice("good", "The topic was emptied.");
-  };
-  // A mirror gets its records and its partitions from its source.
-  const isWritable = !isReadOnly(current.mirror);
-  return topicPage(name, "Partitions", refresh, shown, !isInternal(name) && [
-    // This user has no page of messages.
-    isWritable && mayHere("write") && !mayHere("read") && produceButton(name, outcome),
-    isWritable && mayHere("alter") && panel("grow", "Add partitions", form(grow,
-      el("p", {}, "Adding partitions can change which partition a key maps to, and you cannot remove them later."),
-      field("New partition count", total), el("button", { class: "main" }, "Add partitions"))),
-    mayHere("delete") && [
-      isWritable && irreversible("Empty", "topic", name, "Emptying a topic deletes all of its records, but keeps its settings. Offsets continue where they left off.", deleteRecords),
-      deletion("topic", name, "Deleting a topic removes all of its records and settings."),
-    ],
-  ]);
+  const page = topicPage(name, "Partitions", refresh, shown, charts.node, list);
+  // This user has no page of messages. A mirror gets its records from its source.
+  const mayProduce = !isInternal(name) && !isReadOnly(current.mirror) && mayHere("write") && !mayHere("read");
+  return { ...page, actions: [mayProduce && produceButton(name, outcome), page.actions] };
 }
 
 /** Returns a topic's key figures, followed by the name and value pairs in `more`. */
@@ -84,10 +67,8 @@ function retentionFacts({ "cleanup.policy": policy, "retention.ms": ms, "retenti
   return [["Cleanup policy", policy || "none"], ["Retention", limits.join(" or ") || "unlimited"]];
 }
 
-function described({ topic: name, topic_id, restoring, partitions, configs, warnings }) {
+function described({ topic_id, restoring, partitions, configs, warnings }) {
   const isPartial = partitions.some(({ end_offset }) => end_offset === null);
-  const at = (partition) => `${topicHash(name)}?partition=${partition}`;
-  const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
   const troubled = (state) => {
     const numbers = partitions.filter((partition) => stateOf(partition) === state).map(({ partition }) => partition);
     return numbers.length > 0 && partitionsAre(numbers, state);
@@ -97,20 +78,25 @@ function described({ topic: name, topic_id, restoring, partitions, configs, warn
     troubles.length > 0 && notice("bad", troubles.join(" "), isPartial ? "The totals are incomplete." : "A replica is down or lagging."),
     warningNotices([...(restoring ? [RESTORING] : []), ...Object.values(warnings)]),
     topicSummary({ partitions, configs }, ["Topic ID", el("code", {}, topic_id)]),
-    table("Partitions", [
-      { name: "Partition", kind: "number", of: ({ partition }) => (mayHere("read") ? link(at(partition), String(partition)) : String(partition)) },
-      measure("Start offset", "log_start_offset"),
-      ...(isHeldBack ? STABLE_COLUMNS : []),
-      measure("End offset", "end_offset"),
-      measure("Size", "bytes", bytes),
-      ...bucketColumns(partitions),
-      { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
-      { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
-      { name: "Leader epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
-      ...(partitions.some(({ replicas, leader }) => replicas.length > 1 || leader === null) ? REPLICA_COLUMNS : []),
-      { name: "State", of: (partition) => healthBadge(stateOf(partition)) },
-    ], partitions),
   ];
+}
+
+function partitionsOf({ topic: name, partitions }) {
+  const at = (partition) => `${topicHash(name)}?partition=${partition}`;
+  const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
+  return table("Partitions", [
+    { name: "Partition", kind: "number", of: ({ partition }) => (mayHere("read") ? link(at(partition), String(partition)) : String(partition)) },
+    measure("Start offset", "log_start_offset"),
+    ...(isHeldBack ? STABLE_COLUMNS : []),
+    measure("End offset", "end_offset"),
+    measure("Size", "bytes", bytes),
+    ...bucketColumns(partitions),
+    { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
+    { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
+    { name: "Leader epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
+    ...(partitions.some(({ replicas, leader }) => replicas.length > 1 || leader === null) ? REPLICA_COLUMNS : []),
+    { name: "State", of: (partition) => healthBadge(stateOf(partition)) },
+  ], partitions);
 }
 
 /** Returns the state for readers. */

@@ -1,13 +1,15 @@
-// All topics, and a form to create one.
+// All topics, and the parts that the pages of one topic share.
 
-import { EVERY_MS, change, get, optional } from "./api.js";
-import { command, el, empty, field, fill, link, pending, select } from "./dom.js";
+import { EVERY_MS, get, optional } from "./api.js";
+import { command, el, empty, fill, link, pending } from "./dom.js";
 import { byteRate, bytes, count, numbered } from "./format.js";
-import { form, pairs, panel } from "./forms.js";
+import { pageButton, panel } from "./forms.js";
 import { healthBadge, missingPart } from "./health.js";
 import { current, isTroubled, mirrorColumns, mirrorNotices, mirrorsByTopic } from "./mirrors.js";
 import { mayHere, mayOnCluster, permissions } from "./permissions.js";
 import { measure, table, textFilter } from "./table.js";
+import { trafficStrip } from "./traffic.js";
+import { createTopic, topicActions } from "./topic_actions.js";
 
 /** The pages of a topic, each with its path and the operation that it needs on the topic or on the cluster. */
 const TABS = [["Messages", "", "read"], ["Partitions", "/partitions", "describe"], ["Groups", "/groups", "describe"],
@@ -16,9 +18,9 @@ const TABS = [["Messages", "", "read"], ["Partitions", "/partitions", "describe"
 export const TOPIC_COLUMN = { name: "Topic", of: ({ topic }) => link(topicHash(topic), topic) };
 export const TRAFFIC_COLUMNS = [measure("In", "bytes_in_per_s", byteRate), measure("Out", "bytes_out_per_s", byteRate)];
 
-/** Returns the column of the bytes in the bucket, if one of these topics or partitions has any. */
+/** Returns the column of the bytes in tiered storage, if one of these topics or partitions has any. */
 export function bucketColumns(rows) {
-  return rows.some(({ remote_bytes }) => remote_bytes > 0) ? [measure("In bucket", "remote_bytes", bytes)] : [];
+  return rows.some(({ remote_bytes }) => remote_bytes > 0) ? [measure("Tiered", "remote_bytes", bytes)] : [];
 }
 
 export function topicHash(name) {
@@ -32,9 +34,12 @@ export function topicPage(name, here, refresh, ...children) {
     const mirrors = await mirrorsByTopic();
     if (mirrors) fill(notices, mirrorNotices(mirrors.get(name)));
   };
-  const refreshAll = notices ? () => Promise.all([refresh(), refreshNotices()]) : refresh;
-  const node = el("div", {}, tabBar("Topic pages", TABS, topicHash(name), here), notices, children);
-  return { title: `${name} – ${here}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh: refreshAll, every_ms: EVERY_MS };
+  // The Partitions tab has the full charts.
+  const traffic = here === "Partitions" ? null : trafficStrip(name, `${topicHash(name)}/partitions`);
+  const refreshAll = () => Promise.all([refresh(), notices && refreshNotices(), traffic?.refresh()]);
+  const node = el("div", {}, el("div", { class: "topic-head" }, tabBar("Topic pages", TABS, topicHash(name), here), traffic?.node), notices, children);
+  const actions = topicActions(name, refreshAll);
+  return { title: `${name} – ${here}`, path: [link("#/topics", "Topics"), ` / ${name}`], actions, node, refresh: refreshAll, every_ms: EVERY_MS };
 }
 
 /** Returns the links to the permitted pages below `hash`. */
@@ -60,6 +65,7 @@ export function topics() {
   const internalList = el("div");
   const internal = Object.assign(panel("internal", "Internal topics", internalList), { hidden: true });
   let known = null;
+  const create = Object.assign(pageButton("create", "Create topic", () => createTopic(known.defaults), "main"), { hidden: true });
 
   const isShown = ({ topic, health, report }) => filter.matches(topic)
     && !(troubled.checked && ["in sync", "one replica"].includes(health) && !isTroubled(report));
@@ -78,14 +84,15 @@ export function topics() {
     const [listed, measured, mirrors] = await Promise.all([get("topics"), optional("cluster", "topics"), mirrorsByTopic()]);
     const numbers = new Map(measured?.topics.map((row) => [row.topic, row]));
     const rows = listed.topics.map((row) => ({ ...numbers.get(row.topic), ...row, report: mirrors?.get(row.topic) }));
-    known = { rows, left_out: listed.left_out };
+    known = { rows, left_out: listed.left_out, defaults: listed.defaults };
+    create.hidden = !listed.defaults;
     fill(banner, missingPart(measured?.missing));
     draw();
   };
 
-  const node = el("div", {}, banner, permissions.session.may_create_topics && createForm(),
+  const node = el("div", {}, banner,
     el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, troubled, " Only unhealthy topics")), list, internal);
-  return { title: "Topics", node, refresh, every_ms: EVERY_MS };
+  return { title: "Topics", actions: [create], node, refresh, every_ms: EVERY_MS };
 }
 
 function listOf(all, isShown) {
@@ -108,29 +115,4 @@ function tableOf(caption, rows) {
     ...bucketColumns(rows),
     ...TRAFFIC_COLUMNS,
   ], rows);
-}
-
-function createForm() {
-  const name = el("input", { required: true, maxLength: 249, autocomplete: "off", spellcheck: false, id: "create-name" });
-  const partitions = el("input", { type: "number", min: 1, value: 1, required: true, id: "create-partitions" });
-  const durability = select([
-    ["", "disk: survives power loss (default)"],
-    ["replicated", "replicated: lower latency, survives as long as a majority of replicas does not crash together"],
-    ["written", "written: for a single replica, survives a process crash but not power loss"],
-  ]);
-  durability.id = "create-durability";
-  const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "segment.bytes=64MiB", id: "create-more" });
-  const send = async () => {
-    const configs = Object.fromEntries(pairs(more.value));
-    if (durability.value) configs["ouzel.durability"] = durability.value;
-    const topic = name.value.trim();
-    await change("POST", ["topics"], { topic, partitions: Number(partitions.value), configs });
-    location.hash = topicHash(topic);
-  };
-  return panel("create", "Create a topic", form(send,
-    field("Name", name, "letters, digits, dots, underscores and hyphens"),
-    field("Partitions", partitions, "you can add partitions later, but not remove them"),
-    field("Durability", durability),
-    field("Other settings", more, "one key=value per line"),
-    el("button", { class: "main" }, "Create topic")));
 }
