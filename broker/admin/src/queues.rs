@@ -44,7 +44,10 @@ impl ReportedQueues {
         if kind != SHARE_GROUP_KIND {
             return None;
         }
-        let Some(topics) = self.groups.get(group_id) else { return Some(api::Jobs::default()) };
+        // A queue whose topics are all hidden must not look empty.
+        let topics =
+            self.groups.get(group_id).filter(|topics| topics.is_empty() || topics.keys().any(|id| counts(*id)));
+        let Some(topics) = topics else { return Some(api::Jobs::default()) };
 
         let mut sum = JobCounts::default();
         let mut is_whole = true;

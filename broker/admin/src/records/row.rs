@@ -78,7 +78,7 @@ fn escaped(json: &str) -> String {
 
 fn field(bytes: Option<&[u8]>, left: &mut usize) -> Option<Field> {
     let bytes = bytes?;
-    let (content, end) = match std::str::from_utf8(bytes).ok().filter(|text| is_shown(text)) {
+    let (content, end) = match std::str::from_utf8(bytes).ok().filter(|text| is_shown(without_json_bom(text))) {
         Some(text) => {
             let end = text.floor_char_boundary(*left);
             (Content::Text(text.get(..end).unwrap_or_default().to_owned()), end)
@@ -91,6 +91,11 @@ fn field(bytes: Option<&[u8]>, left: &mut usize) -> Option<Field> {
 
     *left -= end;
     Some(Field { bytes: bytes.len(), content, cut: end < bytes.len(), schema: None })
+}
+
+/// Skips the byte order mark that .NET puts before JSON.
+fn without_json_bom(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').filter(|rest| rest.starts_with(['{', '['])).unwrap_or(text)
 }
 
 /// Returns whether a reader sees all characters of a text, in their order. JSON needs at most two characters for each

@@ -68,10 +68,19 @@ impl Search {
         if self.normal.len() == 1 && !bytes.contains(&b'\\') {
             return false;
         }
-        let Some(text) = json::text_of(bytes) else { return false };
-        let mut window = Window::new(&self.normal, pacer);
-        window.push_bytes(prefix).await;
-        window.push_json(text).await.is_ok() && window.has_match()
+        if let Some(text) = json::text_of(bytes) {
+            let mut window = Window::new(&self.normal, pacer);
+            window.push_bytes(prefix).await;
+            if window.push_json(text).await.is_ok() || window.has_match() {
+                return window.has_match();
+            }
+        }
+
+        // The JSON may be part of something else, such as a log line.
+        match str::from_utf8(bytes) {
+            Ok(text) if text.contains('"') && text.contains('\\') => self.finds_in_string(text, pacer).await,
+            _ => false,
+        }
     }
 }
 
@@ -227,6 +236,9 @@ mod tests {
             (r#""a": "\"", "b": "x, ë""#, r#"{"a":"\"","b":"x, \u00eb"}"#),
             (r#""a": "\\", "b""#, r#"{"a":"\\","b":1}"#),
             (r#"a": 1"#, r#"{"a": 1, "cut"#),
+            (r#""city":"Osaka""#, "{\"city\": \"Osaka\"}\0"),
+            ("Zoë", r#"INFO {"name": "Zo\u00eb"}"#),
+            ("Zoë", "{}\n[\"Zo\\u00eb\"]"),
             ("ΟΣ", "ΟΣΟ"),
         ] {
             assert!(finds(text, value), "{text} in {value}");
@@ -243,7 +255,7 @@ mod tests {
             ("12", r#"[1, 2, "\n"]"#),
             ("Zoë", r#"["Zo\\u00eb"]"#),
             ("Zoë", r"Zo\u00eb"),
-            ("1,2", "[1, 2] is no JSON"),
+            ("1,2", "not JSON: [1, 2]"),
             ("\u{eb}", r#"["\u+0eb"]"#),
         ] {
             assert!(!finds(text, value), "{text} in {value}");

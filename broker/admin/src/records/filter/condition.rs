@@ -58,7 +58,11 @@ impl Condition {
     pub(super) async fn accepts(&self, field: Token<'_>, pacer: &mut Pacer) -> bool {
         pacer.count(field.bytes()).await;
         match (&self.test, field) {
-            (Test::Compare(comparison, value), _) => comparison.accepts(order(field, value)),
+            (Test::Compare(comparison, value), _) => {
+                let (Value::Number(text) | Value::Text(text) | Value::Word(text)) = value;
+                pacer.count(text.len()).await;
+                comparison.accepts(order(field, value))
+            }
             (Test::Contains(_), Token::Literal("null")) => false,
             (Test::Contains(search), Token::String(text) | Token::Literal(text)) => {
                 search.finds_in_string(text, pacer).await
@@ -87,6 +91,10 @@ fn order(field: Token<'_>, value: &Value) -> Option<Ordering> {
     match (field, value) {
         (Token::String(field), Value::Text(text)) => Some(json::unescaped(field).cmp(text.chars())),
         (Token::Literal(field), Value::Word(word)) => (field == word).then_some(Ordering::Equal),
+        // Python programmers write `True` and `None`.
+        (Token::Literal(field @ ("true" | "false" | "null")), Value::Text(text)) => {
+            (field.eq_ignore_ascii_case(text) || field == "null" && text == "None").then_some(Ordering::Equal)
+        }
         (Token::String(field) | Token::Literal(field), Value::Number(number) | Value::Text(number)) => {
             Some(Decimal::parse(field)?.compare(Decimal::parse(number)?))
         }

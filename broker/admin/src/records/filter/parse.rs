@@ -54,6 +54,8 @@ pub(super) fn conditions(text: &str) -> Result<Vec<Condition>, String> {
 impl<'a> Parser<'a> {
     fn path(&mut self) -> Result<Vec<Step>, String> {
         self.rest = self.rest.trim_start();
+        // JSONPath starts with this.
+        self.take("$.");
         let mut path = Vec::new();
         loop {
             if self.take("[") {
@@ -115,9 +117,9 @@ impl<'a> Parser<'a> {
 
         let start = self.rest;
         while !self.rest.trim_start().is_empty() && self.after_word("and").is_none() {
-            // As bare words, the second half of `a = 1 or b = 2` would silently match nothing.
+            // As bare words, the second half of `a = 1 or b = 2` or `a = 1, b = 2` would silently match nothing.
             let joined = ["or", "||", "&&"].into_iter().find_map(|word| self.after_word(word));
-            if self.rest.len() < start.len() && joined.is_some_and(starts_with_condition) {
+            if self.rest.len() < start.len() && starts_with_condition(joined.unwrap_or(self.rest)) {
                 return Err(self.expected("\"and\", which is the only way to join conditions"));
             }
             self.rest = self.rest.trim_start();
