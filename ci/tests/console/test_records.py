@@ -62,6 +62,12 @@ def test_the_json_tree_expands_and_collapses_from_the_keyboard(console, browser)
     assert not console.texts(".json")
 
 
+def test_json_from_python_and_dotnet_is_shown_parsed(console):
+    show(console, "dialects", r'{"name": "Zo\u00eb", "ratio": NaN}', '\ufeff{"name": "Zo\\u00eb"}')
+
+    assert sorted(console.texts(".records .line .property + .string")) == ['"Zoë"'] * 2
+
+
 def test_the_json_tree_shows_numbers_keys_and_markup_exactly_as_written(console, browser):
     value = (
         r'{"id":9007199254740993,"id":[1e999,-0,1.10,{},[],[null]],"2":"\u202e","1":"\\\"]},:",'

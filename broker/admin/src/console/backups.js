@@ -63,7 +63,7 @@ function listOf({ backups: all, left_out }) {
       optional("Topics", "topics", count),
       optional("Partitions", "partitions", count),
       optional("Packed", "packed_bytes", bytes),
-      optional("Tiered", "tiered_bytes", bytes),
+      all.some(({ tiered_bytes }) => tiered_bytes > 0) && optional("Tiered", "tiered_bytes", bytes),
       { name: "State", kind: "prose", of: stateOf },
     ], all),
     el("p", { class: "hint" }, "The counts include internal topics. A backup consists of its own packs, and of the records that it shares with tiered storage."),

@@ -22,7 +22,7 @@ export function cluster() {
 
   const refresh = async () => {
     const [shown, moves, history] = await Promise.all([get("cluster"), optional("cluster", "moves"), optional("cluster", "history")]);
-    const trafficOf = ({ id }) => history?.samples.at(-1)?.nodes.find(({ node }) => node === id);
+    const trafficOf = ({ id, state }) => state !== "down" && history?.samples.at(-1)?.nodes.find(({ node }) => node === id);
     const nodes = shown.nodes.map((node) => ({ ...trafficOf(node), ...node, departure: moves?.nodes.find(({ id }) => id === node.id)?.departure }));
     const maintained = await Promise.all(nodes.filter((node) => node.maintenance).map(({ id }) => optional("cluster", "nodes", id, "maintenance")));
     const mayOperate = mayOnCluster("alter") && nodes.length > 1;

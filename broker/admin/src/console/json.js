@@ -69,9 +69,11 @@ export class CompactJson {
 
   /** Returns null unless the text is a JSON object, array or string, or with `isCut`, the beginning of one. */
   static parse(text, isCut) {
-    if (!/^\s*[[{"]/.test(text) || !(isCut || parses(text))) return null;
+    if (!/^\s*[[{"]/.test(text)) return null;
     const tokens = text.match(TOKEN);
-    return isCut && !beginsJson(tokens) ? null : new CompactJson(tokens);
+    // Like the broker, we accept a byte order mark, which is not a token, and Python's NaN and Infinity.
+    const standard = tokens.map((token) => (["NaN", "Infinity", "-Infinity"].includes(token) ? "0" : token));
+    return (isCut ? beginsJson(standard) : parses(standard.join(" "))) ? new CompactJson(tokens) : null;
   }
 
   constructor(tokens) {
@@ -138,8 +140,10 @@ export class CompactJson {
 
 /** Returns whether a truncated text looks like JSON, and not like a log line that starts with a bracket. */
 function beginsJson(tokens) {
-  const shapes = tokens.slice(0, -1).map((token) => ("{}[],:".includes(token) ? token : !parses(token) ? "?" : token.startsWith('"') ? "s" : "v"));
-  return !/\?|[sv\]}][sv[{]|[^s]:/.test(`${shapes.join("")}${/^[^{}[\],:]/.test(tokens.at(-1)) ? "v" : tokens.at(-1)}`);
+  const whole = tokens.slice(0, -1);
+  if (!whole.every((token) => "{}[],:".includes(token) || parses(token))) return false;
+  const shapes = whole.map((token) => ("{}[],:".includes(token) ? token : token.startsWith('"') ? "s" : "v"));
+  return !/[sv\]}][sv[{]|[^s]:/.test(`${shapes.join("")}${/^[^{}[\],:]/.test(tokens.at(-1)) ? "v" : tokens.at(-1)}`);
 }
 
 /** Replaces the escapes in a string token with their characters, except for those that would be invisible. */

@@ -118,6 +118,11 @@ function display(createPage) {
   const trouble = el("div");
   const title = el("div", { class: "title" }, el("h1", {}, page.path ?? page.title), el("div", { class: "actions" }, page.actions));
   fill(main, title, outcome, trouble, page.node);
+  // On a phone, the menu and the tabs scroll sideways.
+  for (const anchor of document.querySelectorAll("nav [aria-current]")) {
+    const [item, menu] = [anchor, anchor.closest("nav")].map((node) => node.getBoundingClientRect());
+    if (item.left < menu.left || item.right > menu.right) anchor.closest("nav").scrollLeft += item.right - menu.right;
+  }
   end = refreshing(page, trouble);
 }
 
@@ -198,7 +203,8 @@ addEventListener("unauthorized", () => {
 setInterval(async () => {
   if (document.hidden) return;
   if (await askSession()) show();
-  sayState();
+  // These pages update the badge themselves, so that it never contradicts them.
+  if (!["#/overview", "#/cluster"].includes(location.hash)) sayState();
 }, STATE_EVERY_MS);
 await askSession();
 sayState();

@@ -16,7 +16,7 @@ const GAP_SAMPLE_COUNT = 4;
 export const LINE_COUNT_MAX = KINDS.length;
 export const SPANS_MS = [60_000, 300_000, 900_000, 3_600_000];
 /** The periods that a plot picks by itself. There are more of them, so that a new node's plots are not mostly empty. */
-const FITTING_SPANS_MS = [...SPANS_MS, 15_000, 30_000, 180_000, 1_800_000].sort((a, b) => a - b);
+const FITTING_SPANS_MS = [...SPANS_MS, 15_000, 30_000, 120_000, 180_000, 1_800_000].sort((a, b) => a - b);
 
 /** Returns the shortest period that has all samples of a history. */
 export function fittingSpan(history) {
