@@ -174,6 +174,7 @@ WAITING = [
     on_release("kafka-images", 240, "ci/pytest ci/tests/kafka_images"),
     on_release("differential", 150, "ci/pytest ci/tests/differential"),
     on_release("cluster-view", 90, "ci/pytest ci/tests/test_cluster_view.py"),
+    on_release("console-demo", 60, "ci/pytest ci/tests/test_demo.py"),
     on_release("console", 330, "ci/pytest ci/tests/console"),
     on_release("command-errors", 30, "ci/pytest ci/tests/test_command_errors.py -m full"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),

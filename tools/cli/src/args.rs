@@ -75,7 +75,12 @@ impl Cli {
     /// Parses the arguments of the process.
     pub(crate) fn from_words(words: &[OsString]) -> Result<Cli, clap::Error> {
         let words = bootstrap_behind_command(words.to_vec());
-        Cli::from_arg_matches(&with_negative_values(Cli::command()).try_get_matches_from(words)?)
+        Cli::from_arg_matches(&Cli::parser().try_get_matches_from(words)?)
+    }
+
+    /// Returns the definition of the command line, as `from_words` uses it.
+    pub(crate) fn parser() -> clap::Command {
+        with_negative_values(Cli::command())
     }
 }
 

@@ -76,16 +76,16 @@ pub fn main() -> ExitCode {
     }
     if words.get(1).is_some_and(|word| word == kafka_tool::COMMAND) {
         return kafka_tool::run(&words[1..])
-            .map_or_else(|error| refusal::report(&error, &words, false), |()| ExitCode::SUCCESS);
+            .map_or_else(|error| refusal::report(&Cli::parser(), &error, &words, false), |()| ExitCode::SUCCESS);
     }
     let cli = match Cli::from_words(&words) {
         Ok(cli) => cli,
-        Err(error) => return refusal::report_usage(&Cli::command(), &error, &words),
+        Err(error) => return refusal::report_usage(&Cli::parser(), &error, &words),
     };
     let json = cli.global.json || cli.global.log_format == LogFormat::Json;
     match run(cli) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => refusal::report(&error, &words, json),
+        Err(error) => refusal::report(&Cli::parser(), &error, &words, json),
     }
 }
 

@@ -30,13 +30,13 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_FAILURE: u8 = 1;
 
 /// Prints the error of a failed command. If the reader of stdout has gone away, that is no error.
-pub(crate) fn report(error: &anyhow::Error, words: &[OsString], json: bool) -> ExitCode {
+pub(crate) fn report(root: &Command, error: &anyhow::Error, words: &[OsString], json: bool) -> ExitCode {
     if is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
     if !error.is::<Reported>() {
         let mut said = other_broker_as_admin_port(error).map_or_else(|| said_once(error), |other| other.to_string());
-        if let Some(question) = suggestion::for_failure(words, &said) {
+        if let Some(question) = suggestion::for_failure(root, words, &said) {
             // The usual remedies would only mislead.
             said.truncate(said.find("; ").unwrap_or(said.len()));
             said = format!("{said}; {question}");

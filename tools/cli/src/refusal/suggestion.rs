@@ -9,7 +9,6 @@ use clap::Command;
 use clap::error::{ContextKind, Error, ErrorKind};
 
 use super::habits::{Fix, fix_of};
-use crate::args::Cli;
 use crate::connect::bootstrap_behind_command;
 use crate::profile;
 use crate::shell::shell_word;
@@ -37,7 +36,7 @@ pub(super) fn for_usage(root: &Command, words: &[OsString]) -> Suggestion {
     let typed = line.words.clone();
     let mut hints: Vec<String> = Vec::new();
     for _ in 0..FIXES_MAX {
-        let Some(error) = line.error() else { return Suggestion::Line(line.question()) };
+        let Some(error) = error_of(root, &line.words) else { return Suggestion::Line(line.question()) };
         let Some(word) = rejected_word(&error) else {
             if line.words != typed && line.default_to_list(root, error.kind()) || line.unflag_topic(root, &error) {
                 continue;
@@ -72,7 +71,7 @@ pub(super) fn for_usage(root: &Command, words: &[OsString]) -> Suggestion {
 
 /// Returns a question for a command that has failed with `error` because a valid argument was meant as something else:
 /// a count as a topic, or a profile as a host.
-pub(super) fn for_failure(words: &[OsString], error: &str) -> Option<String> {
+pub(super) fn for_failure(root: &Command, words: &[OsString], error: &str) -> Option<String> {
     let mut line = Line::new(words)?;
     let is_count = |word: &String| word.parse::<u64>().is_ok() && error.starts_with(&format!("topic {word} does not"));
     if let Some(at) = line.words.iter().position(is_count) {
@@ -88,7 +87,7 @@ pub(super) fn for_failure(words: &[OsString], error: &str) -> Option<String> {
         line.words[at] = (*flag).to_owned();
         line.reason = Some(format!("{name} is a profile"));
     }
-    line.error().is_none().then(|| line.question())
+    error_of(root, &line.words).is_none().then(|| line.question())
 }
 
 /// The command that a line names.
@@ -132,10 +131,6 @@ impl Line {
         Some(Line { words: words.collect::<Option<_>>()?, input: Vec::new(), reason: None })
     }
 
-    fn error(&self) -> Option<Error> {
-        error_of(&self.words)
-    }
-
     fn question(&self) -> String {
         let reason = self.reason.as_ref().map(|reason| format!("{reason}, so ")).unwrap_or_default();
         format!("{reason}did you mean `{self}`?")
@@ -145,7 +140,8 @@ impl Line {
     fn fix(&mut self, root: &Command, word: &str) -> Option<Fix> {
         let at = (1..self.words.len()).find(|&at| {
             is_spelling_of(word, &self.words[at])
-                && error_of(&self.words[..=at]).is_some_and(|error| rejected_word(&error).as_deref() == Some(word))
+                && error_of(root, &self.words[..=at])
+                    .is_some_and(|error| rejected_word(&error).as_deref() == Some(word))
         })?;
         self.detach_value(at, word);
         let command = command_of(root, &self.words[..at]);
@@ -246,6 +242,8 @@ impl Line {
     fn merge_address(&mut self, at: usize, flag: &str) -> Option<()> {
         let given = self.words.get(at + 1)?.clone();
         let given = given.split_once("://").map_or(&*given, |(_, rest)| rest);
+        // A URL's password must not be printed.
+        let given = given.rsplit('@').next()?;
         self.words.splice(at..at + 2, [flag.to_owned(), LOCAL_KAFKA.to_owned()]);
         let first = self.words.iter().position(|word| word == flag)?;
         if first < at {
@@ -258,6 +256,7 @@ impl Line {
         let given_port = given.strip_prefix(':').unwrap_or(given).split(':').next()?.parse::<u16>();
         self.words[first + 1] = match given_port {
             Ok(port) => format!("{host}:{port}"),
+            Err(_) if given.bytes().all(|byte| byte.is_ascii_digit()) => return None,
             Err(_) => with_port(given, port.parse().ok()?),
         };
         Some(())
@@ -308,9 +307,9 @@ impl fmt::Display for Line {
 }
 
 /// Returns the reason why the parser rejects a line. Asking for help is not an error.
-fn error_of(words: &[String]) -> Option<Error> {
-    let words: Vec<OsString> = words.iter().map(Into::into).collect();
-    Cli::from_words(&words).err().filter(|error| error.kind() != ErrorKind::DisplayHelp)
+fn error_of(root: &Command, words: &[String]) -> Option<Error> {
+    let words = bootstrap_behind_command(words.iter().map(Into::into));
+    root.clone().try_get_matches_from(words).err().filter(|error| error.kind() != ErrorKind::DisplayHelp)
 }
 
 fn rejected_word(error: &Error) -> Option<String> {

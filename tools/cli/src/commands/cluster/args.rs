@@ -341,13 +341,13 @@ pub(crate) struct TryArgs {
     /// Directory for data and logs; reuse it to resume the same cluster [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Seconds to wait before restarting a killed node
-    #[arg(long, default_value_t = 10, value_name = "S")]
+    /// Seconds to wait before restarting a killed node; with --demo, the default is 30
+    #[arg(long, default_value_t = 10, default_value_if("demo", "true", "30"), value_name = "S")]
     pub(crate) restart_seconds: u32,
     /// Require TLS and authentication; the cluster stays secure if you resume it later
     #[arg(long)]
     pub(crate) secure: bool,
-    /// Pass a setting to every node, as with `ouzel serve --set` (can be repeated)
+    /// Pass a setting to every node, as with `ouzel serve --set KEY=VALUE` (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) set: Vec<(String, String)>,
 }

@@ -208,7 +208,8 @@ impl LocalCluster<'_> {
         }
         let has_failed_over = !health.is_healthy && health.topics.leaderless.is_empty();
         let seconds = self.args.restart_seconds;
-        has_failed_over.then(|| format!("{subject} down for {seconds} s, and the others have taken over."))
+        has_failed_over
+            .then(|| format!("{subject} down, and the others have taken over. The demo restarts it after {seconds} s."))
     }
 
     fn recovery_news(&self) -> String {
