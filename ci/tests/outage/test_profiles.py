@@ -3,6 +3,7 @@
 import re
 import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -75,6 +76,16 @@ COMMANDS = [
     ("debug bundle", ""),
     ("profile export", "--for cli"),
     ("migration check", "--source-profile all", "same cluster"),
+    ("mirror run", "--source-profile all", "same cluster"),
+    ("mirror status", ""),
+    ("mirror promote", "--source-profile all --topic orders", "same cluster"),
+    ("schema register", "orders-value order.avsc"),
+    ("schema list", ""),
+    ("schema get", "orders-value"),
+    ("schema check", "orders-value order.avsc"),
+    ("schema config", "orders-value"),
+    ("schema copy", "--from http://127.0.0.1:1", "127.0.0.1:1"),
+    ("schema delete", "orders-value --yes"),
     ("bench", "fixed-rate --profile all --rate=100 --rounds=1 --warmup=0 --seconds=0.1"),
     ("bench hold", "--kind idle --connections 1 --seconds 0.1"),
     ("bench produce", "--records 100"),
@@ -101,6 +112,7 @@ def test_every_command_passes_over_the_first_node(testbed, cluster, ouzel, fault
     ouzel("token rotate rotated")
     ouzel("token rotate rotated --finish")
     ouzel("topic create orders -p 3")
+    Path(testbed.path("order.avsc")).write_text('"string"')
     cluster.nodes[0].process.send_signal(fault)
     cluster.wait_for_successors(cluster.nodes[0])
 
