@@ -93,7 +93,8 @@ fn order(field: Token<'_>, value: &Value) -> Option<Ordering> {
         (Token::Literal(field), Value::Word(word)) => (field == word).then_some(Ordering::Equal),
         // Python programmers write `True` and `None`.
         (Token::Literal(field @ ("true" | "false" | "null")), Value::Text(text)) => {
-            (field.eq_ignore_ascii_case(text) || field == "null" && text == "None").then_some(Ordering::Equal)
+            let is_same = matches!((field, text.as_str()), ("true", "True") | ("false", "False") | ("null", "None"));
+            is_same.then_some(Ordering::Equal)
         }
         (Token::String(field) | Token::Literal(field), Value::Number(number) | Value::Text(number)) => {
             Some(Decimal::parse(field)?.compare(Decimal::parse(number)?))
