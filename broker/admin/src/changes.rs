@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ouzel_admin_api::{self as api, ResetTarget};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
-use ouzel_client::{Client, ClientError, OffsetReset, ResetTo, TopicPartition};
+use ouzel_client::{Client, ClientError, OffsetReset, ResetTo, SHARE_GROUP_KIND, TopicPartition};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId};
@@ -170,16 +170,16 @@ pub(super) async fn reset_group(
 
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let not_reset = |failure| failed(&format!("group {group}"), "reset", failure);
-    let mut plan = remote.ask(|remote| plan_reset(remote, &group, &reset)).await.map_err(not_reset)?;
-    plan.retain(|change| client.authorizer.sees_topic(&change.topic_partition.topic));
-    let topics = BTreeSet::from_iter(plan.iter().map(|change| &*change.topic_partition.topic));
+    // Hidden topics are left out before we plan, because one that is offline would fail the plan, and be named.
+    let mut topics = remote.ask(|remote| topics_to_reset(remote, &group, &reset)).await.map_err(not_reset)?;
+    topics.retain(|topic| client.authorizer.sees_topic(topic));
+    let topics = Vec::from_iter(topics.iter().map(String::as_str));
     topics.iter().copied().try_for_each(may_read)?;
+
+    let plan = remote.ask(|remote| plan_reset(remote, &group, &topics, &reset)).await.map_err(not_reset)?;
     if !reset.dry_run && !plan.is_empty() {
         remote.ask(|remote| async { remote.admin().reset_offsets(&group, &plan).await }).await.map_err(not_reset)?;
-        audit(
-            &client,
-            format_args!("set offsets of group {group} in topic {}", Vec::from_iter(topics).join(", topic ")),
-        );
+        audit(&client, format_args!("set offsets of group {group} in topic {}", topics.join(", topic ")));
     }
     let moved = plan.iter().map(|change| api::MovedOffset {
         topic: change.topic_partition.topic.to_string(),
@@ -219,8 +219,27 @@ impl Drop for AuditedWrite<'_> {
     }
 }
 
-/// Plans a reset of a group without members.
-async fn plan_reset(client: &Client, group: &str, reset: &api::Reset) -> Result<Vec<OffsetReset>, ClientError> {
+/// Returns the topic that a reset names, or else all topics in which the group has offsets.
+async fn topics_to_reset(client: &Client, group: &str, reset: &api::Reset) -> Result<BTreeSet<String>, ClientError> {
+    if let Some(topic) = &reset.topic {
+        return Ok([topic.clone()].into());
+    }
+
+    let admin = client.admin();
+    let name = |at: TopicPartition| at.topic.to_string();
+    if admin.describe_group(group).await?.kind == SHARE_GROUP_KIND {
+        return Ok(admin.queue_positions(group).await?.into_keys().map(name).collect());
+    }
+    Ok(admin.committed_offsets(group).await?.into_keys().map(name).collect())
+}
+
+/// Plans a reset of a group without members, in exactly these topics.
+async fn plan_reset(
+    client: &Client,
+    group: &str,
+    topics: &[&str],
+    reset: &api::Reset,
+) -> Result<Vec<OffsetReset>, ClientError> {
     let to = match reset.to {
         ResetTarget::Earliest => ResetTo::Earliest,
         ResetTarget::Latest => ResetTo::Latest,
@@ -228,11 +247,13 @@ async fn plan_reset(client: &Client, group: &str, reset: &api::Reset) -> Result<
         ResetTarget::Timestamp(ms) => ResetTo::Timestamp(i64::try_from(ms).unwrap_or(i64::MAX)),
         ResetTarget::Shift(by) => ResetTo::Shift(by),
     };
-    match (reset.topic.as_deref(), reset.partition) {
-        (Some(topic), Some(index)) => {
+    match (topics, reset.partition) {
+        (&[topic], Some(index)) => {
             client.admin().plan_partition_reset(group, &[TopicPartition::new(topic, PartitionIndex(index))], to).await
         }
-        (topic, _) => client.admin().plan_offset_reset(group, topic.as_slice(), to).await,
+        // To `plan_offset_reset`, an empty list would mean all topics.
+        ([], _) => client.admin().plan_partition_reset(group, &[], to).await,
+        _ => client.admin().plan_offset_reset(group, topics, to).await,
     }
 }
 
