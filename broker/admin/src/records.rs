@@ -58,7 +58,7 @@ struct RecordPage<'a> {
     rows: Vec<api::RecordRow>,
     /// Size of the rows as JSON.
     row_bytes: usize,
-    /// Size of the batches that were read, and of their keys and values after decompression.
+    /// Size of the batches that were read, and of those that were opened, after decompression.
     read_bytes: usize,
     opened_bytes: usize,
     next: Offset,
@@ -244,11 +244,11 @@ impl<'a> RecordPage<'a> {
     /// Adds the records of one batch. Returns false if the response was full before the end of the batch.
     async fn open_batch(&mut self, batch: &[u8]) -> Result<bool, BatchError> {
         let (header, unpacked) = self.unpack(batch).await?;
+        self.opened_bytes += unpacked.len();
         let decoded = DecodedBatch::decode_checked(header, &unpacked, &DecodeLimits::default())?;
         for record in decoded.records() {
             let record = record?;
             self.pacer.pace().await;
-            self.opened_bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
             if record.offset < self.next {
                 continue;
             }

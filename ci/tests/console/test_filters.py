@@ -1,5 +1,6 @@
 """Searches and filters in the admin API's records. The tables of cases are in the unit tests of broker/admin."""
 
+import gzip
 import json
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlencode
@@ -42,6 +43,16 @@ def test_a_search_finds_json_however_it_was_written(node):
         rows = page(node, "written", search=search)["records"]
         assert [row["offset"] for row in rows] == [0, 1, 2, 3], search
         assert not any("matches" in row for row in rows)
+
+
+def test_a_search_finds_json_inside_of_json_strings(node):
+    once = json.dumps({"name": "Zoë", "city": "Osaka"})
+    twice = json.dumps({"body": once})
+    other = json.dumps({"body": json.dumps({"name": "Zoe", "city": "Oslo"})})
+    produce(node, "wrapped", *(text.encode() for text in (twice, other, json.dumps({"log": twice}))))
+
+    for search in ("Zoë", '"city":"Osaka"'):
+        assert [row["offset"] for row in page(node, "wrapped", search=search)["records"]] == [0, 2], search
 
 
 def test_a_filter_points_at_its_matches_and_combines_with_a_search(node):
@@ -93,6 +104,19 @@ def test_huge_and_deep_values_are_matched_within_the_memory_of_a_request(testbed
     found, too_deep = scan(node, "hostile", filter="a = 1")
     assert found["matches"] == [f"/a/{count // 2}"] and "nested more than 64 levels" in too_deep["unreadable"]
     assert node.memory_bytes("VmHWM") - before < 8 * MIB
+
+
+@pytest.mark.slow
+def test_headers_count_toward_the_bytes_that_a_request_decompresses(node):
+    body = b"\0\0\0" + wire.sized(None) * 2 + wire.varint(1) + wire.sized(b"h") + wire.sized(b"abc" * 4 * MIB)
+    batch = wire.with_header(gzip.compress(wire.sized(body), 1), 1, 0, (-1, -1, -1), attributes=1)
+    produce(node, "headers")
+    with wire.Client(node.bootstrap) as client:
+        for _ in range(6):
+            client.send(wire.produce_request("headers", batch))
+
+    assert page(node, "headers", offset=0)["scanned"] <= 3, "no batch is opened after 32 MiB"
+    assert len(scan(node, "headers")) == 6
 
 
 @pytest.mark.full

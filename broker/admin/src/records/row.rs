@@ -57,6 +57,8 @@ fn payload(bytes: Option<&[u8]>, decoded: Option<&DecodedPayload>, left: &mut us
     let Some(DecodedPayload { id, json }) = decoded else { return field(bytes, left) };
     let (shown, schema) = match json {
         Ok((format, text)) => {
+            // Escaping is slow, so we stop at the first character that is not shown, which marks the field as cut.
+            let text = text.get(..text.ceil_char_boundary(*left + 1)).unwrap_or(text);
             (field(Some(escaped(text).as_bytes()), left), FieldSchema::Decoded { id: id.0, format: format.label() })
         }
         Err(why) => (field(bytes, left), FieldSchema::Failed { id: id.0, error: why.clone() }),

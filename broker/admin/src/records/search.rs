@@ -3,6 +3,7 @@
 //! We first look in the bytes as they are. If they are JSON, we then look in its normal form, which has no escapes and
 //! no whitespace between tokens, so that it doesn't matter which library wrote it. In that form, punctuation outside of
 //! strings is replaced by markers. That is why `1, 2` finds the array `[1,2]` but not the string `"1,2"`.
+//! Finally, we search the strings that hold JSON themselves in the same way, because envelopes and logs often have them.
 
 use super::json::{self, NotJson, Token, Tokens, WHITESPACE};
 use super::pacer::Pacer;
@@ -12,6 +13,9 @@ const PUNCTUATION: [char; 6] = ['{', '}', '[', ']', ':', ','];
 const MARKERS: [char; 6] = ['\u{fdd0}', '\u{fdd1}', '\u{fdd2}', '\u{fdd3}', '\u{fdd4}', '\u{fdd5}'];
 /// The bytes that are converted to lower case and searched in one step.
 const STEP_BYTES: usize = 32 * 1024;
+/// The levels of JSON inside of strings that are searched, and the size of such a string, which has to be copied.
+const EMBEDDED_DEPTH_MAX: usize = 3;
+const EMBEDDED_BYTES_MAX: usize = 1024 * 1024;
 
 /// A text to search for.
 #[derive(Debug)]
@@ -41,12 +45,12 @@ impl Search {
 
     /// Returns whether a key or a value contains the text.
     pub(super) async fn finds(&self, bytes: &[u8], pacer: &mut Pacer) -> bool {
-        self.finds_after(&[], bytes, pacer).await
+        self.finds_after(&[], bytes, 0, pacer).await
     }
 
     /// Returns whether a header contains the text, in the form `name=value`.
     pub(super) async fn finds_header(&self, name: &[u8], value: Option<&[u8]>, pacer: &mut Pacer) -> bool {
-        self.finds_after(&[name, b"="], value.unwrap_or_default(), pacer).await
+        self.finds_after(&[name, b"="], value.unwrap_or_default(), 0, pacer).await
     }
 
     /// Returns whether the content of a JSON string contains the text once it is unescaped.
@@ -56,7 +60,7 @@ impl Search {
         window.has_match()
     }
 
-    async fn finds_after(&self, prefix: &[&[u8]], bytes: &[u8], pacer: &mut Pacer) -> bool {
+    async fn finds_after(&self, prefix: &[&[u8]], bytes: &[u8], depth: usize, pacer: &mut Pacer) -> bool {
         let mut window = Window::new(&self.plain, pacer);
         window.push_bytes(prefix).await;
         window.push_bytes(&[bytes]).await;
@@ -71,8 +75,12 @@ impl Search {
         if let Some(text) = json::text_of(bytes) {
             let mut window = Window::new(&self.normal, pacer);
             window.push_bytes(prefix).await;
-            if window.push_json(text).await.is_ok() || window.has_match() {
-                return window.has_match();
+            let is_json = window.push_json(text).await.is_ok();
+            if window.has_match() || self.finds_embedded(text, depth, pacer).await {
+                return true;
+            }
+            if is_json {
+                return false;
             }
         }
 
@@ -82,6 +90,30 @@ impl Search {
             _ => false,
         }
     }
+
+    /// Returns whether the text is in JSON that is itself encoded as one of the strings of a JSON text.
+    async fn finds_embedded(&self, text: &str, depth: usize, pacer: &mut Pacer) -> bool {
+        if depth == EMBEDDED_DEPTH_MAX || !has_escaped_quote(text) {
+            return false;
+        }
+
+        let mut tokens = Tokens::new(text);
+        while let Ok(Some(token)) = tokens.read() {
+            pacer.count(token.bytes()).await;
+            let Token::String(content) = token else { continue };
+            if content.len() <= EMBEDDED_BYTES_MAX && has_escaped_quote(content) {
+                let embedded = String::from_iter(json::unescaped(content));
+                if Box::pin(self.finds_after(&[], embedded.as_bytes(), depth + 1, pacer)).await {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}
+
+fn has_escaped_quote(text: &str) -> bool {
+    text.contains(r#"\""#) || text.contains(r"\u0022")
 }
 
 /// Returns the normal form of a fragment of JSON.
@@ -240,6 +272,10 @@ mod tests {
             ("Zoë", r#"INFO {"name": "Zo\u00eb"}"#),
             ("Zoë", "{}\n[\"Zo\\u00eb\"]"),
             ("ΟΣ", "ΟΣΟ"),
+            ("Zoë", r#"{"body": "{\"name\": \"Zo\\u00eb\"}"}"#),
+            (r#""city":"Osaka""#, r#"{"body": "{\u0022city\u0022: \u0022Osaka\u0022}"}"#),
+            ("Zoë", r#"{"log": "INFO {\"name\": \"Zo\\u00eb\"}\n"}"#),
+            ("Zoë", r#""\"[\\\"Zo\\\\u00eb\\\"]\"""#),
         ] {
             assert!(finds(text, value), "{text} in {value}");
         }
@@ -255,6 +291,7 @@ mod tests {
             ("12", r#"[1, 2, "\n"]"#),
             ("Zoë", r#"["Zo\\u00eb"]"#),
             ("Zoë", r"Zo\u00eb"),
+            ("a, b", r#"["[\"a,b\"]"]"#),
             ("1,2", "not JSON: [1, 2]"),
             ("\u{eb}", r#"["\u+0eb"]"#),
         ] {
