@@ -154,6 +154,8 @@ pub struct Sample {
 pub struct ClusterHistory {
     pub every_ms: u64,
     pub samples: Vec<ClusterSample>,
+    /// Each measurement of the total lag. It is measured less often than the traffic, so `samples` repeat it.
+    pub lags: crate::LagHistory,
 }
 
 /// The traffic of all nodes except `missing_nodes`, the total lag of all groups, and their largest lag in seconds.

@@ -115,6 +115,9 @@ pub struct Partition {
     pub log_start_offset: Option<u64>,
     pub end_offset: Option<u64>,
     pub last_stable_offset: Option<u64>,
+    /// The number of offsets between the start and the end that a restore has skipped. Omitted if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gap_offsets: Option<u64>,
     pub bytes: Option<u64>,
     /// The size of the records in the bucket. The newest of them may also be counted in `bytes`.
     #[serde(default)]
@@ -122,6 +125,7 @@ pub struct Partition {
     /// The offset after the last record in the bucket.
     pub remote_end: Option<u64>,
     pub segments: Option<u64>,
+    /// The timestamp of the newest record in the oldest segment, which retention compares with its age limit.
     pub oldest_ms: Option<i64>,
     pub newest_ms: Option<i64>,
     pub uncompacted_bytes: Option<u64>,
@@ -148,6 +152,8 @@ pub struct ResourceSetting {
     pub explain: &'static str,
     pub range: String,
     pub warning: Option<String>,
+    /// Whether the setting is only stored, so that Kafka's tools keep working.
+    pub is_ignored: bool,
 }
 
 /// A request to create a topic. Omitted fields get their defaults.

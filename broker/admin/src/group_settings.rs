@@ -39,6 +39,7 @@ pub(super) async fn list(
             explain: setting.about,
             range: setting.expected(),
             warning: warnings.remove(setting.name),
+            is_ignored: false,
         }
     });
     Ok(Json(api::GroupSettings { settings: rows.collect(), group }))

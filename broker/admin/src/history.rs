@@ -57,8 +57,8 @@ type Counters = BTreeMap<NodeId, Vec<RequestsReport>>;
 type Interval<'a> = (&'a RequestsReport, &'a RequestsReport);
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::ClusterHistory> {
-    let samples = admin.history.samples.lock().unwrap_or_else(PoisonError::into_inner);
-    Json(api::ClusterHistory { every_ms: EVERY_MS, samples: samples.clone().into() })
+    let samples = admin.history.samples.lock().unwrap_or_else(PoisonError::into_inner).clone().into();
+    Json(api::ClusterHistory { every_ms: EVERY_MS, samples, lags: admin.lag_history.totals() })
 }
 
 /// Takes samples until the admin thread ends.

@@ -31,6 +31,7 @@ pub(super) struct LagHistory(Mutex<Samples>);
 struct Samples {
     groups: BTreeMap<String, GroupSamples>,
     total: Lag,
+    totals: VecDeque<LagSample>,
     /// The queues as they were at the last sample.
     queues: Queues,
 }
@@ -67,6 +68,8 @@ pub(super) async fn record(admin: Arc<Admin>) {
             Ok((groups, queues)) => history.add(at_ms, &groups, queues),
             Err(_) => history.total = Lag::default(),
         }
+        let total = LagSample { at_ms, lag: history.total.records(), lag_seconds: history.total.seconds(), jobs: None };
+        push(&mut history.totals, EVERY_MS, total);
     }
 }
 
@@ -87,6 +90,12 @@ impl LagHistory {
     /// Returns the lag of all groups in the last sample.
     pub(super) fn total(&self) -> Lag {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).total
+    }
+
+    /// Returns the lag of all groups over the last hour.
+    pub(super) fn totals(&self) -> api::LagHistory {
+        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner).totals.clone().into();
+        api::LagHistory { every_ms: EVERY_MS, samples }
     }
 }
 

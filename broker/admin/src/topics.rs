@@ -82,6 +82,7 @@ pub(super) async fn describe(
         let led = view.resolve(partition);
         let log = log.as_ref();
         let tier = view.image.tier_or_default(partition.partition_id);
+        let gap_offsets = log.map(|log| topic.gap_offsets(index, log.log_start..log.high_watermark));
         let state = match (led.leader, log) {
             (None, _) => api::PartitionState::Offline,
             (Some(_), None) => api::PartitionState::Unknown,
@@ -97,6 +98,7 @@ pub(super) async fn describe(
             log_start_offset: log.map(|log| log.log_start.0),
             end_offset: log.map(|log| log.high_watermark.0),
             last_stable_offset: log.map(|log| log.last_stable.0),
+            gap_offsets: gap_offsets.filter(|count| *count > 0),
             bytes: log.map(|log| log.bytes),
             remote_bytes: tier.bytes,
             remote_end: (!tier.is_empty()).then_some(tier.end.0),
@@ -149,6 +151,7 @@ pub(super) async fn settings(
             explain: setting.about,
             range: setting.expected(),
             warning: warnings.get(setting.name).cloned(),
+            is_ignored: setting.has_no_effect(),
         })
     });
     Ok(Json(api::TopicSettings { topic: name, settings: rows.collect() }))

@@ -51,6 +51,24 @@ def test_a_new_topic_gets_the_chosen_retention(console, browser, topic, choices,
     assert overrides(console, topic) == expected
 
 
+def test_both_dialogs_demand_a_unit_for_the_retention(console, browser):
+    start_topic(console, "united")
+    browser.choose("#create-retention", "other")
+    browser.type("#create-time", "2" + ENTER)
+    browser.see("needs a unit", "dialog")
+    browser.type("#create-time", "1500ms" + ENTER)
+    browser.see("Created topic united.")
+
+    console.page("topics/united/settings", "Common settings")
+    browser.act("Change retention.ms")
+    assert browser.find("#setting-value").get_property("value") == "1500ms"
+    browser.type("#setting-value", "2" + ENTER)
+    browser.see("needs a unit", "dialog")
+    assert overrides(console, "united") == {"retention.ms": "1500"}
+    browser.type("#setting-value", "-1" + ENTER)
+    console.setting("retention.ms", "unlimited", "topicdefault: 3 d")
+
+
 def test_a_new_topic_gets_the_chosen_replicas(testbed, browser, broker):
     cluster = testbed.cluster(settings=SETTINGS)
     remote = Console(browser, cluster.nodes[0])

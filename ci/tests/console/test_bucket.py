@@ -45,3 +45,24 @@ def test_the_backups_page_creates_a_backup_and_shows_how_to_restore_it(console, 
         browser.size(width, height)
         browser.screenshot(f"backups-with-bucket-{width}")
         assert browser.run("return document.documentElement.scrollWidth") <= width, "the page fits the screen"
+
+
+def test_a_deleted_topic_points_to_its_backup_and_the_gap_of_the_restore_is_not_counted(console, browser, broker):
+    broker.run("topic", "create", "bills", "--partitions", 1)
+    broker.run("produce", "bills", lines="a\n" * 10)
+    broker.run("backup", "create")
+    broker.run("produce", "bills", lines="b\n" * 500)
+    broker.run("topic", "delete", "bills", "--yes")
+
+    console.page("topics/x%3Breboot", "There is no topic x;reboot")
+    assert not console.texts(".notice code"), "a link cannot choose the command"
+    console.page("topics/bills", "There is no topic bills", "ouzel backup restore --topic bills")
+    assert "a gap of 500 offsets" in broker.run(*console.texts(".notice code")[0].split()[1:])
+    broker.run("produce", "bills", lines="c\n")
+
+    console.page("topics/bills/partitions")
+    console.cells("Partitions", "End offset", ["511"])
+    console.facts({"Records": "11"})
+    console.page("topics")
+    browser.type("#field-filter", "bills")
+    console.cells("Topics", "Records", ["11"])

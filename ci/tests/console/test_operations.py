@@ -143,7 +143,7 @@ def test_a_topic_setting_that_deletes_records_needs_consent(console, browser, br
 
     console.page("topics/doomed/settings", "cleanup.policy")
     browser.act("Change retention.ms")
-    browser.type("#setting-value", "30" + ENTER)
+    browser.type("#setting-value", "30ms" + ENTER)
     assert "Topic doomed will lose about 50 of its 50 records" in browser.confirm()
     console.setting("retention.ms", "30 ms", "topicdefault: 7 d")
     broker.run("topic", "delete", "doomed")

@@ -4,7 +4,7 @@ import { change, optional } from "./api.js";
 import { el, field, fill, link, notice } from "./dom.js";
 import { counted } from "./format.js";
 import { dialog, pageButton } from "./forms.js";
-import { topicHash } from "./topics.js";
+import { recordCount, topicHash } from "./topics.js";
 
 const TOPIC_SETTING = "errors.deadletterqueue.topic.name";
 /** The letters that one request moves. A request has a time limit, so a large redrive takes several. */
@@ -24,7 +24,7 @@ export function deadLetters(group) {
     const [described, allowed] = topic ? await Promise.all([optional("topics", topic), optional("session", "topics", topic)]) : [];
     const may = (operation) => allowed?.operations.includes(operation) ?? false;
 
-    waiting = described?.partitions.reduce((sum, { log_start_offset, end_offset }) => sum + Math.max(0, end_offset - log_start_offset), 0) ?? 0;
+    waiting = described?.partitions.reduce((sum, partition) => sum + recordCount(partition), 0) ?? 0;
     node.hidden = !settings;
     redrive.hidden = !described || !may("read") || !may("delete");
     fill(summary, summaryOf(topic, described, waiting, may("read")));

@@ -6,15 +6,13 @@ import { el, facts, fill, known, link, partialSum, pending, select } from "./dom
 import { byteRate, bytes, count, duration, latency, numbered, rate, seconds } from "./format.js";
 import { GROUP_COLUMN, LAG_COLUMNS, lagPlots } from "./groups.js";
 import { healthBanner, showHeaderHealth } from "./health.js";
-import { Plot, SPANS_MS, fittingSpan } from "./plot.js";
+import { Plot, SPANS_MS, fittingSpan, withLatest } from "./plot.js";
 import { queuesFact, queuesOf } from "./queues.js";
 import { table } from "./table.js";
 import { TOPIC_COLUMN, TRAFFIC_COLUMNS } from "./topics.js";
 
 /** The broker takes a sample this often. */
 const EVERY_MS = 5000;
-/** The broker measures the lag once in this many samples. */
-const SAMPLES_PER_LAG = 3;
 /** Until a new node has this many samples, the page refreshes faster, so that it shows each one right away. */
 const FIRST_SAMPLE_COUNT = 6;
 const FIRST_EVERY_MS = 1500;
@@ -57,7 +55,8 @@ export function overview() {
     fill(rankings, rankingsOf(topics, clients, groups));
     fill(own, ownNode(cluster));
     history = sampled;
-    lags = sampled && lagHistory(sampled, groups);
+    // The newest point comes from the same response as the ranking, so that the two agree.
+    lags = groups ? withLatest(sampled?.lags, totalLag(groups)) : sampled?.lags;
     draw();
   };
 
@@ -65,18 +64,6 @@ export function overview() {
   const node = el("div", {}, banner.node, summary, el("div", { class: "heading" }, gaps, el("label", { class: "quiet unit" }, "Time range ", span)),
     row(plots.slice(0, 3)), rankings, row(plots.slice(3)), own);
   return { title: "Overview", node, refresh, get every_ms() { return history?.samples.length < FIRST_SAMPLE_COUNT ? FIRST_EVERY_MS : EVERY_MS; } };
-}
-
-/**
- * Returns the history of the total lag. The broker measures it less often than the traffic and repeats it meanwhile, so
- * we drop the repeats, and take the newest point from the same `groups` as the ranking.
- */
-function lagHistory({ every_ms, samples }, groups) {
-  const isSame = (a, b) => a.lag === b?.lag && a.lag_seconds === b?.lag_seconds;
-  const isRepeat = (sample, index) => isSame(sample, samples[index - 1]) && !isSame(sample, samples[index - SAMPLES_PER_LAG]);
-  const earlier = samples.slice(0, -1).filter((sample, index) => !isRepeat(sample, index));
-  const newest = { at_ms: Date.now(), ...samples.at(-1), ...(groups && totalLag(groups)) };
-  return { every_ms, samples: [...earlier, newest].map(({ at_ms, lag, lag_seconds }) => ({ at_ms, lag, lag_seconds })) };
 }
 
 function totalLag({ groups, complete }) {

@@ -1,10 +1,10 @@
 // Shows the values of settings in human units, and suggests values for the common ones.
 
-import { bytes, exactBytes, seconds } from "./format.js";
+import { bytes, counted, exactBytes, seconds } from "./format.js";
 
 /** The largest 64-bit value, which Kafka uses for "no limit". */
 export const FOREVER = "9223372036854775807";
-const TIME_UNITS = [["d", 86_400_000], ["h", 3_600_000], ["m", 60_000], ["s", 1000]];
+const TIME_UNITS = [["d", 86_400_000], ["h", 3_600_000], ["m", 60_000], ["s", 1000], ["ms", 1]];
 
 /** Suggested values, each with its label. */
 export const PRESETS = {
@@ -27,9 +27,24 @@ export function readable(key, value) {
 export function editable(value, range) {
   if (!isCount(value) || value === "0") return value;
   if (range.includes("a size like")) return value % 1024 === 0 ? exactBytes(Number(value)) : value;
+  if (!isTime(range)) return value;
 
-  const [unit, ms] = (range.includes("a time like") && TIME_UNITS.find(([, size]) => value % size === 0)) || [];
-  return unit ? `${value / ms}${unit}` : value;
+  const [unit, ms] = TIME_UNITS.find(([, size]) => value % size === 0);
+  return `${value / ms}${unit}`;
+}
+
+export function isTime(range) {
+  return range.includes("a time like");
+}
+
+/**
+ * Returns a typed time as the broker takes it. Throws if it has no unit, because the broker would read `2` as 2 ms.
+ * Zero, negative numbers and huge ones need none, because they mean "none" or "no limit".
+ */
+export function parseTime(typed) {
+  const text = typed.trim();
+  if (isCount(text.replace(/^\+/, "")) && text > 0) throw new Error(`“${text}” needs a unit: ms, s, m, h or d. For example, ${text}d is ${counted(Number(text), "day")}.`);
+  return text;
 }
 
 function isCount(value) {

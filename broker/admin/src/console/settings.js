@@ -5,7 +5,7 @@ import { action, badge, el, empty, field, fill, notice, pending, select, warning
 import { announce, dialog, panel } from "./forms.js";
 import { groupPage } from "./groups.js";
 import { mayHere } from "./permissions.js";
-import { FOREVER, PRESETS, editable, readable } from "./setting_values.js";
+import { FOREVER, PRESETS, editable, isTime, parseTime, readable } from "./setting_values.js";
 import { table, textFilter } from "./table.js";
 import { topicPage } from "./topics.js";
 
@@ -27,10 +27,6 @@ const COMMON = new Map([
   ["consumer.session.timeout.ms", "Session timeout"],
   ["consumer.heartbeat.interval.ms", "Heartbeat interval"],
 ]);
-/** The topic settings that ouzel only stores, so that Kafka's tools keep working. */
-const IGNORED = ["compression.lz4.level", "file.delete.delay.ms", "flush.messages", "flush.ms", "follower.replication.throttled.replicas",
-  "index.interval.bytes", "leader.replication.throttled.replicas", "max.decompressed.message.bytes", "preallocate", "remote.copy.lag.bytes",
-  "remote.copy.lag.ms", "segment.index.bytes", "unclean.leader.election.enable"];
 
 /** Returns the page of a topic or a group. `kind` is one of these two words. */
 export function settings(kind, name) {
@@ -73,17 +69,18 @@ export function settings(kind, name) {
     el("div", { class: "settings" }, el("div", { class: "bar" }, filter.node), list, ignored));
 }
 
-/** Returns a function that says whether a key has an effect on this topic or group. */
+/** Returns a function that says whether a setting has an effect on this topic or group. */
 async function effectTest(kind, name) {
-  if (kind === "topic") return (key) => !IGNORED.includes(key);
+  if (kind === "topic") return ({ is_ignored }) => !is_ignored;
 
   // A group that does not exist yet can still become a queue or a consumer group.
   const group = await optional("groups", name);
-  return (key) => !group || key.startsWith("consumer.") !== (group.kind === "Share");
+  return ({ key }) => !group || key.startsWith("consumer.") !== (group.kind === "Share");
 }
 
-function sectionOf({ key, source }, hasEffect) {
-  if (!hasEffect(key)) return source === "default" ? "unused" : "changed";
+function sectionOf(setting, hasEffect) {
+  const { key, source } = setting;
+  if (!hasEffect(setting)) return source === "default" ? "unused" : "changed";
   if (COMMON.has(key)) return "common";
   return source === "default" ? "other" : "changed";
 }
@@ -112,11 +109,17 @@ export function editSetting({ key, value, default: unset, explain, range }, rest
     control.focus();
   });
   const restore = restoreText && el("button", { id: "setting-default" }, restoreText);
-  dialog(key, (button) => save({ [key]: button === restore ? null : control.value.trim() }), [
+  const typed = () => (isTime(range) ? parseTime(control.value) : control.value.trim());
+  dialog(key, (button) => save({ [key]: button === restore ? null : typed() }), [
     el("p", {}, withCode(explain)),
-    field("Value", control, `Valid values: ${range.replace(` to ${FOREVER}`, " up")}. Default: ${readable(key, unset)}.`),
+    field("Value", control, `Valid values: ${rangeText(range)}. Default: ${readable(key, unset)}.`),
     PRESETS[key] && el("div", { class: "buttons", role: "group", "aria-label": "Suggested values" }, PRESETS[key].map(preset)),
   ], el("button", { class: "main" }, "Save"), restore);
+}
+
+/** Rewords the broker's description of the valid values, which allows a time without a unit. */
+function rangeText(range) {
+  return range.replace(` to ${FOREVER}`, " up").replace(/^milliseconds (from .*), or (a time like .*)/, "$2, which in milliseconds ranges $1");
 }
 
 function tableOf(caption, rows, edit) {

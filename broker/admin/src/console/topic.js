@@ -10,7 +10,7 @@ import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
 import { produceButton } from "./produce.js";
 import { measure, table } from "./table.js";
-import { bucketColumns, isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
+import { bucketColumns, isInternal, partitionsAre, recordCount, topicHash, topicPage } from "./topics.js";
 import { trafficCharts } from "./traffic.js";
 
 /** The partition states that need attention, worst first. */
@@ -45,7 +45,7 @@ export function topicSummary({ partitions, configs }, ...more) {
   const states = new Set(partitions.map(stateOf));
   const replicaCounts = new Set(partitions.map(({ replicas }) => replicas.length));
   return facts([
-    ["Records", total(({ end_offset, log_start_offset }) => end_offset - log_start_offset, count)],
+    ["Records", total(recordCount, count)],
     ["Size", total((partition) => partition.bytes, bytes)],
     ["Partitions", count(partitions.length)],
     ["Replication factor", [...replicaCounts].sort().join(", ")],

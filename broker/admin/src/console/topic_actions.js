@@ -6,7 +6,7 @@ import { counted } from "./format.js";
 import { announce, announceAt, deletion, dialog, irreversible, pageButton, pairs, panel } from "./forms.js";
 import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
-import { PRESETS, readable } from "./setting_values.js";
+import { PRESETS, parseTime, readable } from "./setting_values.js";
 import { isInternal, topicHash } from "./topics.js";
 
 const CLEANUP_POLICIES = [["delete", "delete old records"], ["compact", "compact: keep the latest record per key"], ["compact,delete", "compact, and delete old records"]];
@@ -63,8 +63,7 @@ export function createTopic(defaults) {
   const replicas = choice("create-replicas", factors, String(defaults.replication_factor), String);
   const cleanup = setting("create-cleanup", "cleanup.policy", CLEANUP_POLICIES);
   const retention = setting("create-retention", "retention.ms", [...PRESETS["retention.ms"], ["other", "another time…"]]);
-  // The broker would read a bare number as milliseconds.
-  const time = text("create-time", { pattern: String.raw`\d+(ms|s|m|h|d)`, placeholder: "90d", title: "a number with a unit, such as 90d" });
+  const time = text("create-time", { placeholder: "90d" });
   const durability = setting("create-durability", "ouzel.durability", DURABILITIES);
   const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "retention.bytes=10GiB", id: "create-more" });
 
@@ -77,8 +76,8 @@ export function createTopic(defaults) {
   showRetention();
 
   const send = async () => {
-    const kept = retention.value === "other" ? time.value : retention.value;
-    const chosen = [["retention.ms", !retention.disabled && kept], ["cleanup.policy", cleanup.value], ["ouzel.durability", durability.value]];
+    const kept = !retention.disabled && (retention.value === "other" ? parseTime(time.value) : retention.value);
+    const chosen = [["retention.ms", kept], ["cleanup.policy", cleanup.value], ["ouzel.durability", durability.value]];
     const configs = Object.fromEntries([...pairs(more.value), ...chosen.filter(([, value]) => value)]);
     const { topic, partial_failure, warnings } = await change("POST", ["topics"],
       { topic: name.value.trim(), partitions: Number(partitions.value), replication_factor: Number(replicas.value), configs });

@@ -36,10 +36,19 @@ export function topicPage(name, here, refresh, ...children) {
   };
   // The Partitions tab has the full charts.
   const traffic = here === "Partitions" ? null : trafficStrip(name, `${topicHash(name)}/partitions`);
-  const refreshAll = () => Promise.all([refresh(), notices && refreshNotices(), traffic?.refresh()]);
+  const refreshAll = () => Promise.all([refresh(), notices && refreshNotices(), traffic?.refresh()]).catch((refusal) => mentionBackups(name, refusal));
   const node = el("div", {}, el("div", { class: "topic-head" }, tabBar("Topic pages", TABS, topicHash(name), here), traffic?.node), notices, children);
   const actions = topicActions(name, refreshAll);
   return { title: `${name} – ${here}`, path: [link("#/topics", "Topics"), ` / ${name}`], actions, node, refresh: refreshAll, every_ms: EVERY_MS };
+}
+
+/** Throws a refusal again. If the topic is gone and the cluster has a bucket, it then says how to restore the topic. */
+async function mentionBackups(name, refusal) {
+  // The name comes from the URL, so a link could otherwise put any text into the command.
+  if (refusal.status === 404 && /^[\w.-]+$/.test(name) && mayOnCluster("describe") && await optional("bucket")) {
+    refusal.why += ` If a backup has it, you can bring it back with \`ouzel backup restore --topic ${name}\`.`;
+  }
+  throw refusal;
 }
 
 /** Returns the links to the permitted pages below `hash`. */
@@ -47,6 +56,11 @@ export function tabBar(label, tabs, hash, here) {
   const links = tabs.filter(([, , operation, may = mayHere]) => may(operation))
     .map(([tab, path]) => el("a", { href: hash + path, "aria-current": tab === here ? "page" : null }, tab));
   return el("nav", { class: "tabs", "aria-label": label }, links);
+}
+
+/** Returns the number of a partition's offsets, except for those that a restore has skipped. */
+export function recordCount({ log_start_offset, end_offset, gap_offsets = 0 }) {
+  return Math.max(0, end_offset - log_start_offset - gap_offsets);
 }
 
 /** Returns a sentence that names partitions with their state. */

@@ -228,7 +228,7 @@ metrics! {
     RESERVE_BYTES = Gauge "ouzel_reserve_bytes" ["shard"] "Disk space reserved so that the shard can finish its work on a full disk.";
 
     TOPIC_PARTITIONS = Gauge "ouzel_topic_partitions" ["topic"] "Partitions of the topic that this node leads.";
-    TOPIC_RECORDS = Gauge "ouzel_topic_records" ["topic"] "Offsets from the log start to the high watermark, in the partitions that this node leads.";
+    TOPIC_RECORDS = Gauge "ouzel_topic_records" ["topic"] "Offsets from the log start to the high watermark, without the gaps of restores, in the partitions that this node leads.";
     TOPIC_SIZE = Gauge "ouzel_topic_size_bytes" ["topic"]
         "Size of the partitions that this node leads. Sum across nodes to get the topic's size before replication.";
     TOPIC_BYTES_IN = Counter "ouzel_topic_bytes_in_total" ["topic"]

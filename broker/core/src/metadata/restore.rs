@@ -3,6 +3,7 @@
 //! It is a field of the topic rather than a setting, because Kafka's AlterConfigs removes every setting that it leaves
 //! out. Only the commands in this file change it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ouzel_protocol::access::{AclBinding, Operation, Permission, ResourceType, USER_PREFIX, WILDCARD};
@@ -36,6 +37,12 @@ impl Topic {
         let Some(restore) = &self.restore else { return &[] };
         let rest = &restore.gaps[restore.gaps.partition_point(|gap| gap.partition < partition)..];
         &rest[..rest.partition_point(|gap| gap.partition == partition)]
+    }
+
+    /// Returns how many of these offsets of a partition were skipped by restores, and so never had a record.
+    pub fn gap_offsets(&self, partition: PartitionIndex, offsets: Range<Offset>) -> u64 {
+        let overlap = |gap: &OffsetGap| gap.end.min(offsets.end).0.saturating_sub(gap.start.max(offsets.start).0);
+        self.gaps(partition).iter().map(overlap).sum()
     }
 
     /// Returns the offset at which a leader epoch from before the restore ends, or `None` for a later epoch. The

@@ -49,7 +49,7 @@ impl TopicSetting {
     }
 
     /// Returns whether the setting is only stored, whatever its value.
-    pub(crate) fn has_no_effect(&self) -> bool {
+    pub fn has_no_effect(&self) -> bool {
         matches!(self.obeyed, Obeyed::Never(_))
     }
 

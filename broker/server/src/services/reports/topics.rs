@@ -139,7 +139,7 @@ async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Steps<'_>) -> T
         ..TopicTotals::default()
     };
 
-    for partition in &topic.partitions {
+    for (index, partition) in topic.indexed() {
         steps.step().await;
         if !state.topics.stores(partition) {
             continue;
@@ -155,8 +155,9 @@ async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Steps<'_>) -> T
 
         let led = state.topics.resolve(partition);
         if (led.leader, led.shard) == (Some(state.node), state.index) {
+            let skipped = topic.gap_offsets(index, offsets.log_start..offsets.high_watermark);
             totals.led_partitions += 1;
-            totals.led_records += offsets.high_watermark.0.saturating_sub(offsets.log_start.0);
+            totals.led_records += offsets.high_watermark.0.saturating_sub(offsets.log_start.0) - skipped;
             totals.led_bytes += bytes;
             totals.led_remote_bytes += state.topics.tier(partition.partition_id).map_or(0, |tier| tier.bytes);
         }
