@@ -320,7 +320,7 @@ fn partitions_table(
     let is_compacted = policy.split(',').any(|part| part == "compact");
     let now_ms = now_ms();
     let age = |ms: Option<i64>| {
-        let age_ms = ms.and_then(|ms| u64::try_from(now_ms - ms).ok());
+        let age_ms = ms.map(|ms| u64::try_from(now_ms - ms).unwrap_or(0));
         age_ms.map_or_else(|| "-".to_string(), |ms| human_age(ms).split(' ').next().unwrap_or_default().to_string())
     };
     let share = |partition: &PartitionDescription| {
@@ -338,7 +338,7 @@ fn partitions_table(
             partition.end_offset.to_string(),
             partition.segments.to_string(),
             human_bytes(partition.bytes),
-            if is_compacted { share(partition) } else { age(partition.oldest_ms) },
+            if is_compacted { share(partition) } else { age(partition.newest_ms) },
             partition.state.clone(),
         ];
         if !is_online(partition) {
@@ -354,8 +354,8 @@ fn partitions_table(
         row
     });
 
-    // The share of bytes that are not compacted yet, or the age of the oldest segment.
-    let last = if is_compacted { "new" } else { "oldest" };
+    // The share of bytes that are not compacted yet, or the age of the newest record.
+    let last = if is_compacted { "new" } else { "newest" };
     let mut header = vec!["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
     header.extend(["replicas", "in sync"].iter().filter(|_| is_replicated));
     if is_tiered {
