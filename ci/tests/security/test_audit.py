@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from harness import command
+from harness import command, logins
 from harness.brokers import CHANGE_HEADERS
 from harness.connections import AUTHENTICATION_FAILED, Native, acl, connect, log_in, refusal
 from harness.security import audit
@@ -130,7 +130,7 @@ def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a
     # The ready line is JSON too if the log is.
     node.is_ready = lambda: bool(node.process.stdout.readline())
     node.start()
-    node.run("topic", "create", "orders")
+    node.run("topic", "create", "orders", "-c", f"message.format.version=x{forged}x")
     with log_in(node) as client:
         # The node stores this value without a check, and logs that it has no effect.
         settings = [
@@ -151,6 +151,8 @@ def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a
             Topics=[{"Name": "orders", "Partitions": [{}]}],
         )
 
+    properties = logins.Login(deployment.ca_file, "admin", deployment.admin_password).java()
+    kafka = ["-b", node.bootstrap, *(f"--command-property={key}={value}" for key, value in properties.items())]
     commands = [
         ["group", "list"],
         ["group", "list", "--json"],
@@ -162,7 +164,8 @@ def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a
         ["group", "reset-offsets", forged, "--to-earliest", "--execute"],
         ["group", "delete-offsets", forged, "--topic", "orders"],
         ["group", "alter", forged, "-c", "share.delivery.count.limit=3"],
-        ["kafka-tool", "kafka-configs", "--describe", "--entity-type", "groups"],
+        ["kafka-tool", "kafka-configs", "--describe", "--entity-type", "groups", *kafka],
+        ["kafka-tool", "kafka-topics", "--describe", *kafka],
         ["group", "delete", forged, "--yes"],
         ["queue", "describe", forged],
         ["queue", "redrive", forged],
@@ -172,3 +175,4 @@ def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a
     for source, text in {**outputs, "log": node.logged()}.items():
         assert not re.search('(?m)^{"audit":"forged"|[\x1b\x9b\u2028]', text), (source, text)
     assert "forged" in node.logged()
+    assert "forged" in outputs["kafka-tool kafka-configs"] and "forged" in outputs["kafka-tool kafka-topics"]

@@ -29,9 +29,9 @@ pub fn worded(error: &RunError) -> String {
         }
         RunError::Rejected { address } => format!("{address} closed the connection; the port may need authentication"),
         RunError::Silent { address, seconds } => format!("{address} has not responded for {seconds} s"),
-        RunError::Version { address, api } => format!("{address} does not support a compatible version of {api:?}"),
-        RunError::Refused { api, code, message } if message.is_empty() => format!("{api:?} failed: {code}"),
-        RunError::Refused { api, code, message } => format!("{api:?} failed for {message}: {code}"),
+        RunError::Version { address, .. } => format!("{address} does not support a request that is needed"),
+        RunError::Refused { code, message, .. } if message.is_empty() => code.to_string(),
+        RunError::Refused { code, message, .. } => format!("{code} ({message})"),
         other => other.to_string(),
     }
 }

@@ -274,7 +274,7 @@ fn text(status: &SecurityStatus) -> String {
     let blockers = status.blockers.iter().filter(|_| !status.is_enforced).map(|text| format!("blocker: {text}"));
     let notes: Vec<String> = warnings.chain(of_nodes).chain(blockers).map(|note| printable(&note)).collect();
     parts.extend((!notes.is_empty()).then(|| notes.join("\n")));
-    parts.push(summary(status));
+    parts.push(printable(&summary(status)));
     parts.join("\n\n")
 }
 

@@ -15,7 +15,6 @@ pub(crate) fn without_request_names(message: &str) -> String {
             [name, "refused", "by", ..] if is_request(name) => ("broker", 3),
             [name, "at", _, "timed", "out", ..] if is_request(name) => ("a request to", 2),
             ["response", "to", name, "within", ..] if is_request(name) => ("response", 3),
-            [name, "failed:", ..] | [name, "failed", "for", ..] if is_kafka_request(name) => ("a request", 1),
             [word, ..] => (*word, 1),
         };
         plain.push(text);
@@ -24,11 +23,9 @@ pub(crate) fn without_request_names(message: &str) -> String {
 }
 
 fn is_request(name: &str) -> bool {
-    is_kafka_request(name) || name == "login" || Api::ALL.iter().any(|api| api.name().eq_ignore_ascii_case(name))
-}
-
-fn is_kafka_request(name: &str) -> bool {
-    ApiKey::ALL.iter().any(|key| key.api().name == name)
+    name == "login"
+        || ApiKey::ALL.iter().any(|key| key.api().name == name)
+        || Api::ALL.iter().any(|api| api.name().eq_ignore_ascii_case(name))
 }
 
 #[cfg(test)]
@@ -42,7 +39,6 @@ mod tests {
             ("last error: produce refused by a:1: disk full", "last error: broker a:1: disk full"),
             ("OffsetFetch at a:1 timed out after 5s", "a request to a:1 timed out after 5s"),
             ("lost: no response to ListGroups within 5s", "lost: no response within 5s"),
-            ("cannot read it: Fetch failed for orders: denied", "cannot read it: a request failed for orders: denied"),
             ("the copy failed:  twice", "the copy failed:  twice"),
         ] {
             assert_eq!(without_request_names(message), expected);

@@ -25,11 +25,11 @@ pub enum RunError {
     #[error("bad response from {address}: {problem}")]
     Response { address: Address, problem: String },
     #[error(
-        "{address} does not support a compatible version of {api:?}; the broker must speak the Kafka 1.0 protocol or \
-         later, and the queue workload also needs share groups"
+        "{address} does not support a request that is needed; the broker must speak the Kafka 1.0 protocol or later, \
+         and the queue workload also needs share groups"
     )]
     Version { address: Address, api: ApiKey },
-    #[error("{api:?} failed: {code} (error {}){}{}", code.0, quoted(message), refusal_remedy(*code))]
+    #[error("{code}{}{}{}", number_if_unknown(*code), quoted(message), refusal_remedy(*code))]
     Refused { api: ApiKey, code: KafkaError, message: String },
     #[error("no record was sent: {reason}")]
     NothingSent { reason: String },
@@ -70,6 +70,11 @@ impl RunError {
             _ => false,
         }
     }
+}
+
+/// Returns the number of a code that we have no words for, because it is then the only thing that can be looked up.
+fn number_if_unknown(code: KafkaError) -> String {
+    if code.message() == KafkaError(i16::MAX).message() { format!(" ({})", code.0) } else { String::new() }
 }
 
 fn quoted(message: &str) -> String {

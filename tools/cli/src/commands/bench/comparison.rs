@@ -14,6 +14,7 @@ use super::progress_line::watched;
 use crate::login::LoginArgs;
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
+use crate::refusal::without_request_names;
 use crate::target::SelectedCluster;
 
 /// Runs the workloads, and prints their results. Fails after that if a record was lost or refused.
@@ -82,7 +83,7 @@ fn print_tables(comparison: &Comparison, is_verbose: bool) -> Result<()> {
     if comparison.cancelled {
         print_line("the run was interrupted, so the results are incomplete")?;
     }
-    comparison.invalid_reasons().iter().try_for_each(|reason| print_line(&printable(reason)))?;
+    comparison.invalid_reasons().iter().try_for_each(|reason| print_remark(reason))?;
     if let Some(warning) = &comparison.warning {
         print_line(warning)?;
     }
@@ -92,9 +93,14 @@ fn print_tables(comparison: &Comparison, is_verbose: bool) -> Result<()> {
     for result in &comparison.workloads {
         print_line("")?;
         print_table(result.table(is_verbose))?;
-        result.notes().iter().try_for_each(|note| print_line(&printable(note)))?;
+        result.notes().iter().try_for_each(|note| print_remark(note))?;
     }
     Ok(())
+}
+
+/// Prints a line that may quote the error of a request.
+fn print_remark(text: &str) -> Result<()> {
+    print_line(&printable(&without_request_names(text)))
 }
 
 fn print_table(Table { header, rows }: Table) -> Result<()> {

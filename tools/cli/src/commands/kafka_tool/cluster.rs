@@ -12,6 +12,7 @@ use ouzel_toolkit::kafka::{Connection, RunError};
 use super::bootstrap::{Bootstrap, BootstrapArgs, explain, request_brokers};
 use crate::connect::client_config;
 use crate::output::print_line;
+use crate::printable::printable;
 
 /// `kafka-cluster ...`.
 #[derive(Subcommand)]
@@ -50,9 +51,9 @@ pub(super) async fn print_api_versions(args: &BootstrapArgs) -> Result<()> {
     for MetadataBroker { node_id, host, port, rack } in &metadata.brokers {
         let versions = match OpenKafkaStream::connect(&Address::new(host, port.try_into()?), &config).await {
             Ok(open) => format!("(\n{}\n)", open.versions.iter().map(version_line).collect::<Vec<_>>().join(",\n")),
-            Err(error) => format!("ERROR: {error}"),
+            Err(error) => printable(&format!("ERROR: {error}")),
         };
-        let rack = rack.unwrap_or("null");
+        let (host, rack) = (printable(host), printable(rack.unwrap_or("null")));
         print_line(&format!("{host}:{port} (id: {node_id} rack: {rack} isFenced: false) -> {versions}"))?;
     }
     Ok(())
@@ -62,7 +63,7 @@ pub(super) async fn print_id(args: &BootstrapArgs) -> Result<()> {
     let response = Bootstrap::new(args)?.retry(request_brokers).await?;
     let metadata: MetadataResponse<'_> = response.decode()?;
     let id = metadata.cluster_id.context("the node has not joined its cluster yet; see `ouzel health`")?;
-    print_line(&format!("Cluster ID: {id}"))
+    print_line(&format!("Cluster ID: {}", printable(id)))
 }
 
 pub(super) async fn wait_for_brokers(args: &ReadyArgs) -> Result<()> {

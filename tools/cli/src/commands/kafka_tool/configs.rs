@@ -118,5 +118,5 @@ async fn alter(bootstrap: &Bootstrap, entities: &[Entity], changes: &Changes) ->
     if name.is_empty() {
         return print_line(&format!("Completed updating default config for {} in the cluster.", first.type_name));
     }
-    print_line(&format!("Completed updating config for {} {name}.", first.singular()))
+    print_line(&format!("Completed updating config for {} {}.", first.singular(), printable(name)))
 }

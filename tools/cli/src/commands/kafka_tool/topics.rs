@@ -14,6 +14,7 @@ use ouzel_toolkit::kafka::{Connection, REQUEST_TIMEOUT_MS, RunError};
 use super::bootstrap::{Bootstrap, BootstrapArgs};
 use crate::commands::topic::{check_delete, without_brackets};
 use crate::output::print_line;
+use crate::printable::printable;
 use crate::selection::parse_pattern;
 
 /// `kafka-topics`.
@@ -71,7 +72,9 @@ pub(super) async fn run(args: &TopicsArgs) -> Result<()> {
         _ => act_on_existing(&bootstrap, args).await,
     };
     // A closed stdout must not hide the failure.
-    let report = |error: &anyhow::Error| drop(print_line(&format!("Error while executing topic command : {error}")));
+    let report = |error: &anyhow::Error| {
+        drop(print_line(&printable(&format!("Error while executing topic command : {error}"))));
+    };
     outcome.inspect_err(report)?.iter().try_for_each(|line| print_line(line))
 }
 
@@ -111,7 +114,7 @@ async fn act_on_existing(bootstrap: &Bootstrap, args: &TopicsArgs) -> Result<Vec
     topics.retain(|(name, topic)| *name == wanted || (pattern.fits(name) && !(args.delete && topic.is_internal)));
     topics.sort_by_key(|(name, _)| *name);
     if args.list {
-        return Ok(vec![topics.iter().map(|(name, _)| *name).collect::<Vec<_>>().join("\n")]);
+        return Ok(vec![topics.iter().map(|(name, _)| printable(name)).collect::<Vec<_>>().join("\n")]);
     }
     let may_be_empty = args.if_exists || args.topic.is_none();
     ensure!(may_be_empty || !topics.is_empty(), "Topic '{wanted}' does not exist as expected");
@@ -144,6 +147,7 @@ async fn describe(
     topic: &MetadataTopic<'_>,
     args: &TopicsArgs,
 ) -> Result<Vec<String>> {
+    let shown = printable(name);
     let mut lines = Vec::new();
     let mut partitions: Vec<_> = topic.partitions.iter().collect();
     if args.under_replicated_partitions || args.unavailable_partitions {
@@ -153,7 +157,7 @@ async fn describe(
         });
     } else {
         lines.push(format!(
-            "Topic: {name}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
+            "Topic: {shown}\tTopicId: {}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}",
             // Kafka writes the ids of topics like those of clusters.
             ClusterId(topic.topic_id.0),
             partitions.len(),
@@ -165,7 +169,7 @@ async fn describe(
     let listed = |nodes: &Array<'_, i32>| nodes.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(",");
     lines.extend(partitions.iter().map(|partition| {
         format!(
-            "\tTopic: {name}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\tElr: \tLastKnownElr: ",
+            "\tTopic: {shown}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}\tElr: \tLastKnownElr: ",
             partition.partition_index,
             if partition.leader_id < 0 { "none".to_owned() } else { partition.leader_id.to_string() },
             listed(&partition.replica_nodes),
@@ -187,5 +191,5 @@ async fn changed_configs(connection: &mut Connection, name: &str) -> Result<Stri
     RunError::check(ApiKey::DescribeConfigs, result.error_code, result.error_message)?;
     let changed = result.configs.iter().filter(|config| config.config_source != config_source::DEFAULT);
     let pairs: Vec<_> = changed.map(|config| format!("{}={}", config.name, config.value.unwrap_or("null"))).collect();
-    Ok(pairs.join(","))
+    Ok(printable(&pairs.join(",")))
 }
