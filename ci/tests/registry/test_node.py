@@ -1,5 +1,10 @@
 """The registry as a part of a node: its topic, its listener, and what it costs a node that doesn't use it."""
 
+import contextlib
+import itertools
+import pathlib
+import re
+
 import pytest
 
 from harness import wire
@@ -11,11 +16,8 @@ from .processes import children, thread_names
 
 pytestmark = pytest.mark.xdist_group("registry-node")
 
-COMPACTING = {
-    "log.retention.check.interval.ms": 50,
-    "log.cleaner.min.cleanable.ratio": 0,
-    "log.cleaner.delete.retention.ms": 1,
-}
+# Retention must not apply to the registry's topic.
+COMPACTING = {"log.retention.check.interval.ms": 50, "log.cleaner.delete.retention.ms": 1, "log.retention.ms": 1}
 
 
 def test_a_kill_and_a_compaction_keep_schemas_settings_and_the_memory_of_deleted_ids(testbed):
@@ -36,24 +38,19 @@ def test_a_kill_and_a_compaction_keep_schemas_settings_and_the_memory_of_deleted
     def state():
         return [registry.versions(), *map(registry.get, ("/config", "/config/item", "/mode/order"))]
 
-    def has_secret():
-        # Compaction leaves the active segment alone, and that of an internal topic only ends when it is full.
-        registry.register("filler", labelled("x" * 100_000))
-        registry.purge("/subjects/filler")
-        return "a secret" in topic_text(node)
-
     before = state()
-    node.run("topic", "alter", TOPIC, "--config", "segment.bytes=1048576")
-    assert until(False, has_secret) is False, "compaction removes a deleted schema"
-    filler_id = registry.register("filler", labelled("the last"))
-    registry.purge("/subjects/filler")
+    assert files_with(node, b"a secret")
+    assert re.search(r"max.compaction.lag.ms +3600000 ", node.run("topic", "describe", TOPIC))
+    node.run("topic", "alter", TOPIC, "--config", "max.compaction.lag.ms=200")
+    assert until([], lambda: files_with(node, b"a secret")) == [], "a deleted schema is erased without further writes"
+    assert "a secret" not in topic_text(node)
     node.restart()
     registry.when_ready()
 
     assert state() == before
     assert registry.code("DELETE", "/subjects/item") == 42206
     assert registry.code("GET", f"/schemas/ids/{purged_id}") == 40403
-    assert registry.register("new", labelled("new")) == filler_id + 1, "a restart neither reuses nor skips ids"
+    assert registry.register("new", labelled("new")) == purged_id + 1, "a restart neither reuses nor skips ids"
     registry.ok("PUT", "/mode/imported", {"mode": "IMPORT"})
     assert registry.register_code("imported", labelled("other", id=purged_id, version=1)) == 42205
 
@@ -71,6 +68,21 @@ def test_clients_cannot_write_to_the_topic_or_delete_it(node, registry, subject)
 
     assert subject in topic_text(node)
     registry.register(subject, labelled(f"{subject} later"))
+
+
+def test_a_client_cannot_create_an_internal_topic_with_a_single_replica(testbed, node, registry, subject):
+    """These topics are only created when they are needed, so a client can get there first with the same settings."""
+    registry.register(subject, labelled(subject))
+    with wire.Client(node.bootstrap) as client, wire.Client(testbed.ouzel().bootstrap) as squatter:
+        client.coordinator("any")
+        for topic, partitions in (TOPIC, 1), ("__consumer_offsets", 50):
+            [result] = client.request(
+                "DescribeConfigs", 4, Resources=[{"ResourceType": 2, "ResourceName": topic, "ConfigurationKeys": None}]
+            )["Results"]
+            own = [(one["Name"], one["Value"]) for one in result["Configs"] if one["ConfigSource"] == 1]
+            for settings in itertools.permutations(own):
+                with pytest.raises(wire.Refused, match="internal"):
+                    squatter.create_topics([topic], partitions, settings, replicas=1)
 
 
 def test_the_listener_offers_nothing_of_the_admin_port(node, registry):
@@ -131,6 +143,15 @@ def test_the_registry_costs_nothing_until_it_is_used(testbed, node):
     registry.register("orders-value", labelled("first"))
     assert all(costs().values()), costs()
     assert [unused.metric(f"ouzel_registry_{name}", "") for name in ("schemas", "subjects")] == [1, 1]
+
+
+def files_with(node, text):
+    found = []
+    for path in pathlib.Path(node.data).rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            if path.is_file() and text in path.read_bytes():
+                found.append(path.name)
+    return found
 
 
 def topic_text(node):

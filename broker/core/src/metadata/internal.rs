@@ -25,6 +25,9 @@ const INTERNAL: [&str; 3] = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_s
 /// The prefix that is reserved for ouzel's own internal topics. If clients could create such a topic now, a
 /// later version would take their records for its own state.
 const RESERVED_PREFIX: &str = "__ouzel_";
+/// The `max.compaction.lag.ms` of [`SCHEMAS_TOPIC`], which erases the text of a permanently deleted schema. A small
+/// registry would otherwise never fill a segment, and so keep that text forever.
+const SCHEMAS_COMPACTION_LAG_MS: u64 = 3_600_000;
 
 /// Returns whether a topic with this name is internal.
 pub fn is_internal(name: &str) -> bool {
@@ -75,12 +78,17 @@ fn internal_configs(name: &str) -> Vec<(String, String)> {
         ("max.message.bytes", MESSAGE_BYTES_MAX_MAX.to_string()),
         ("segment.bytes", (segment_mib * 1024 * 1024).to_string()),
     ];
-    configs.map(|(key, value)| (key.to_owned(), value)).to_vec()
+    let lag = (name == SCHEMAS_TOPIC).then(|| ("max.compaction.lag.ms", SCHEMAS_COMPACTION_LAG_MS.to_string()));
+    configs.into_iter().chain(lag).map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-/// Refuses to create an internal topic, except for those that exist here, with the broker's own partitions and
-/// settings.
-pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, String)]) -> Result<(), MetadataError> {
+/// Refuses to create an internal topic, except for those that exist here, with the broker's own partitions,
+/// replication factor and settings. A client that got there first could otherwise leave it with a single replica.
+pub(super) fn check_create(
+    name: &str,
+    (partitions, replication_factor): (u32, u16),
+    configs: &[(String, String)],
+) -> Result<(), MetadataError> {
     if name.starts_with(RESERVED_PREFIX) && name != SCHEMAS_TOPIC {
         let detail = format!("names that start with {RESERVED_PREFIX} are reserved for ouzel's internal topics");
         return Err(MetadataError::IllegalTopicName { name: name.to_owned(), detail });
@@ -88,6 +96,7 @@ pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, Stri
 
     let is_as_made_here = [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SCHEMAS_TOPIC].contains(&name)
         && partitions == internal_partition_count(name)
+        && replication_factor == 0
         && configs == internal_configs(name).as_slice();
     if is_internal(name) && !is_as_made_here { Err(refusal(name)) } else { Ok(()) }
 }

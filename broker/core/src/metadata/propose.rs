@@ -266,7 +266,7 @@ impl MetadataImage {
         if self.topic_named(&name).is_some() {
             return Err(MetadataError::TopicExists { name });
         }
-        internal::check_create(&name, partitions, configs)?;
+        internal::check_create(&name, (partitions, requested), configs)?;
         if self.topics.contains_key(&topic_id) {
             return Err(MetadataError::TopicIdTaken { topic_id });
         }

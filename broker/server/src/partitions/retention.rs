@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ouzel_broker_core::metadata::internal::SCHEMAS_TOPIC;
 use ouzel_broker_core::{ClusterKey, Partition, TopicRules};
 use ouzel_protocol::PartitionId;
 use ouzel_storage::{Retention, StorageError};
@@ -51,8 +52,9 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
     let mut checked_count = 0_usize;
     let mut visited_count = 0;
     let mut changed = 0;
-    // Committed offsets are not subject to retention: their groups expire them.
-    for topic in image.topics().filter(|topic| !topic.is_internal()) {
+    // Committed offsets are not subject to retention: their groups expire them. The registry's topic is always
+    // compacted, so it loses nothing here, but its segments have to end in time for deleted schemas to be erased.
+    for topic in image.topics().filter(|topic| !topic.is_internal() || topic.name == SCHEMAS_TOPIC) {
         visited_count += topic.partitions.len();
         let ours = |partition: &&_| state.topics.stores(partition);
         for partition in topic.partitions.iter().filter(ours) {
