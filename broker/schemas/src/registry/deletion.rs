@@ -74,9 +74,12 @@ impl State {
             self.usages(id, deleted).find(|usage| *usage.subject != *subject || !numbers.contains(&usage.version))
         };
 
+        // One schema may refer to hundreds of these versions and have thousands of usages, so it is only checked once.
+        let mut checked = BTreeSet::new();
         let mut records = Vec::new();
         for Registered { subject, version, id, .. } in doomed.iter().cloned() {
-            if let Some(referrer) = self.referrers(&subject, version).find_map(remaining_usage) {
+            let mut unchecked = self.referrers(&subject, version).filter(|referrer| checked.insert(*referrer));
+            if let Some(referrer) = unchecked.find_map(remaining_usage) {
                 let by = format!("version {} of subject '{}'", referrer.version, referrer.subject);
                 return Err(RegistryError::Referenced { subject: subject.to_string(), version, by });
             }
