@@ -28,7 +28,9 @@ NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
 # The modules of ci/tests/security that have a step of their own. The timed ones judge a rate or a deadline.
 TIMED_SECURITY = ("permissions", "impostors", "strangers", "sessions", "quotas")
 SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
-REGISTRY_CLIENTS = " ".join(f"ci/tests/registry/test_{name}.py" for name in ("serializers", "guide", "avro_oracle"))
+REGISTRY_CLIENTS = " ".join(
+    f"ci/tests/registry/test_{name}.py" for name in ("serializers", "guide", "avro_oracle", "tools")
+)
 # This test switches on a mutation, which only the dev build has.
 TIER_MUTATION = "a_log_start_that_no_tier_covers"
 

@@ -118,6 +118,7 @@ struct Admin {
     external_registry: Option<String>,
     /// Decodes records for the console.
     decoder: ouzel_schemas::Decoder,
+    decoder_turn: Arc<server::Turns>,
     bucket: Option<bucket::Location>,
     backups: backups::Requests,
 }
@@ -178,6 +179,7 @@ impl AdminServer {
             topic_history: topic_history::TopicHistory::default(),
             external_registry: config.schema_registry.clone(),
             decoder: ouzel_schemas::Decoder::default(),
+            decoder_turn: server::Turns::new(0, 1),
             bucket: bucket::Location::of(config),
             backups: backups::Requests::default(),
         });

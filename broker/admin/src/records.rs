@@ -84,7 +84,8 @@ pub(super) async fn list(
     }
 
     let mut from = query.from;
-    let decoder = RecordDecoder::new(&admin, &view.image, &topic.name).filter(|_| query.decodes);
+    let holder = client.authorizer.holder();
+    let decoder = RecordDecoder::new(&admin, &view.image, &topic.name, holder).filter(|_| query.decodes);
     let mut gathered = RecordPage::new(query, decoder);
     let mut first = None;
     loop {

@@ -153,6 +153,7 @@ class Registry(ThreadingHTTPServer):
         def avro(subject, schema, payload, **rest):
             return framed(self.add(subject, schema=schema, **rest)["id"], payload)
 
+        many = [{"name": str(number), "subject": "nulls", "version": 1} for number in range(257)]
         tree, nested = self.protobuf("shop.Tree"), any_pb2.Any()
         for _ in range(2000):
             nested = any_pb2.Any(type_url="type.googleapis.com/google.protobuf.Any", value=nested.SerializeToString())
@@ -163,9 +164,10 @@ class Registry(ThreadingHTTPServer):
                 avro("huge", '{"type": "bytes", "logicalType": "big-decimal"}', varint(11) + b"\2\1" + varint(2**61)),
                 "too many digits",
             ),
+            (avro("many", '"int"', b"\0", references=many), "more than 256 references"),
             (
-                avro("circle", '"int"', b"\0", references=[{"name": "a", "subject": "circle", "version": 1}]),
-                "more than 256 references",
+                avro("circle", '"Missing"', b"\0", references=[{"name": "a", "subject": "circle", "version": 1}]),
+                "in the reference a",
             ),
             (
                 avro(

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::metadata::internal::SCHEMAS_TOPIC;
+use ouzel_protocol::holders::Holder;
 use ouzel_schemas::lookup::{self, Fetch};
 use ouzel_schemas::registry::Deleted;
-use ouzel_schemas::{DecodedPayload, Reason, Sources, split_payload};
+use ouzel_schemas::{DecodedPayload, Reason, SchemaId, Sources, split_payload};
 
 use crate::{Admin, fetch};
 
@@ -21,6 +22,7 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) struct RecordDecoder<'a> {
     admin: &'a Admin,
     topic: &'a str,
+    holder: &'a Holder,
     has_caught_up: bool,
 }
 
@@ -29,17 +31,16 @@ struct External<'a>(&'a str);
 
 impl<'a> RecordDecoder<'a> {
     /// Returns `None` if there are no schemas anywhere.
-    pub(super) fn new(admin: &'a Admin, image: &MetadataImage, topic: &'a str) -> Option<Self> {
+    pub(super) fn new(admin: &'a Admin, image: &MetadataImage, topic: &'a str, holder: &'a Holder) -> Option<Self> {
         let has_schemas = admin.external_registry.is_some() || image.topic_named(SCHEMAS_TOPIC).is_some();
-        has_schemas.then_some(Self { admin, topic, has_caught_up: false })
+        has_schemas.then_some(Self { admin, topic, holder, has_caught_up: false })
     }
 
     /// Decodes the `part` of a record, which is `key` or `value`. Returns `None` if it has no schema.
     pub(super) async fn decode(&mut self, part: &str, bytes: Option<&[u8]>) -> Option<DecodedPayload> {
         let (id, payload) = split_payload(bytes?)?;
-        let decoder = &self.admin.decoder;
         if let Some(url) = &self.admin.external_registry {
-            return Some(decoder.decode(id, payload, lookup::sources(&External(url), id)).await);
+            return Some(self.decode_in_turn(id, payload, lookup::sources(&External(url), id)).await);
         }
 
         let log = &self.admin.registry.log;
@@ -48,7 +49,19 @@ impl<'a> RecordDecoder<'a> {
         }
         let subject = format!("{}-{part}", self.topic);
         let schema = log.read(|state| state.versions(&subject, Deleted::Included).rfind(|one| one.id == id))?.schema;
-        Some(decoder.decode(id, payload, async { Ok(log.read(|state| state.sources(&schema))?) }).await)
+        Some(self.decode_in_turn(id, payload, async { Ok(log.read(|state| state.sources(&schema))?) }).await)
+    }
+
+    /// Waits for the decoder, which users take turns at. A payload can keep it busy for seconds, so one user's
+    /// concurrent requests would otherwise make those of all others time out.
+    async fn decode_in_turn(
+        &self,
+        id: SchemaId,
+        payload: &[u8],
+        lookup: impl Future<Output = Result<Sources, Reason>>,
+    ) -> DecodedPayload {
+        let _turn = self.admin.decoder_turn.acquire(self.holder.clone()).await;
+        self.admin.decoder.decode(id, payload, lookup).await
     }
 }
 

@@ -27,7 +27,7 @@ use super::import_mode::ImportMode;
 pub(crate) struct CopyOptions {
     /// Only report what would be changed.
     pub(crate) dry_run: bool,
-    /// Import ids that the target has skipped after a restore.
+    /// Import ids that the target has skipped after a restore, and change subjects that have no version in common.
     pub(crate) force: bool,
     /// Copy schemas without their rule sets and metadata, instead of refusing them.
     pub(crate) drop_rules: bool,
@@ -73,7 +73,7 @@ impl<'a> Copier<'a> {
 
         let mut stopping = stop.clone();
         let plan = tokio::select! {
-            plan = plan::compare(self.source, self.target, self.options.drop_rules, &self.equal, progress) => plan?,
+            plan = plan::compare(self.source, self.target, self.options, &self.equal, progress) => plan?,
             true = async { stopping.wait_for(|is_stopped| *is_stopped).await.is_ok() } => bail!(Interrupted),
         };
 

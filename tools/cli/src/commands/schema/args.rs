@@ -239,7 +239,7 @@ pub(crate) struct CopyArgs {
     /// Keep copying new schemas until you press Ctrl-C
     #[arg(long)]
     pub(crate) follow: bool,
-    /// Also import ids that the target skipped after a restore, which may have been in use before it
+    /// Also import ids that the target skipped after a restore, and change subjects that have no version in common
     #[arg(long)]
     pub(crate) force: bool,
     /// Copy schemas without their rule sets and metadata, instead of refusing them

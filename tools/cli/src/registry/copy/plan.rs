@@ -1,5 +1,9 @@
 //! Compares two registries, and lists the changes that a copy has to make. It changes nothing itself. The source is not
 //! trusted, so its names and numbers are checked, and the memory for its schemas is limited.
+//!
+//! A subject is *foreign* if the target has versions of it, but none of them is one of the source's. It probably
+//! belongs to somebody else, so it gets neither versions nor settings. Otherwise, whoever can use that name in the
+//! source could choose its latest schema, without a compatibility check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +12,7 @@ use ouzel_protocol::units::counted;
 use ouzel_schemas::api::{SchemaRequest, SchemaResponse, is_blank};
 use ouzel_schemas::{Mode, Reason, Reference, SchemaId, Sources, Version, Worker, lookup};
 
+use super::CopyOptions;
 use super::report::{CopyReport, NotCopied};
 use crate::registry::client::{Registry, Settings, VersionChoice, VersionState, segment};
 use crate::shell::shell_word;
@@ -19,6 +24,8 @@ const ENTRY_BYTES: usize = 256;
 const DO_NOT_DELETE: &str = "do not delete the target's schema, because records may use it";
 const HAS_RULES: &str = "it has a rule set or metadata, which cannot be copied; if no application relies on them, for \
                          example to encrypt fields, add --drop-rules";
+const IS_FOREIGN: &str = "the target has a subject with this name, but none of its versions is one of the source's; if \
+                          it is the same subject, run `ouzel schema copy` with --force";
 
 /// The changes to the target, in the order in which they have to be made.
 #[derive(Default)]
@@ -53,9 +60,13 @@ pub(super) struct SettingsChange {
 struct Planner<'a> {
     source: &'a Registry,
     target: &'a Registry,
-    drop_rules: bool,
+    options: CopyOptions,
     /// The versions that were equal at the end of the previous copy.
     known: &'a BTreeSet<VersionKey>,
+    /// Set if the target has subjects that are foreign, or that the source does not have.
+    is_target_shared: bool,
+    /// The subjects whose settings are to be copied.
+    configured: Vec<&'a str>,
     /// The source's global settings that each subject must get as its own.
     inherited: Settings,
     missing: BTreeMap<VersionKey, SchemaRequest>,
@@ -70,7 +81,7 @@ struct Planner<'a> {
 pub(super) async fn compare(
     source: &Registry,
     target: &Registry,
-    drop_rules: bool,
+    options: CopyOptions,
     known: &BTreeSet<VersionKey>,
     progress: &mut impl FnMut(String),
 ) -> Result<Plan> {
@@ -80,8 +91,10 @@ pub(super) async fn compare(
     let mut planner = Planner {
         source,
         target,
-        drop_rules,
+        options,
         known,
+        is_target_shared,
+        configured: Vec::new(),
         inherited: Settings::default(),
         missing: BTreeMap::new(),
         deleted: BTreeMap::new(),
@@ -90,11 +103,18 @@ pub(super) async fn compare(
         plan: Plan { default_mode, ..Plan::default() },
     };
 
-    let outcome = planner.compare_global_settings(is_target_shared).await;
-    planner.plan.report.note(outcome, None, None)?;
     for (index, subject) in subjects.iter().enumerate() {
         progress(format!("compared {index} of {}", counted(subjects.len(), "subject")));
         let outcome = planner.compare_subject(subject).await;
+        planner.plan.report.note(outcome, Some(subject), None)?;
+    }
+
+    let outcome = planner.compare_global_settings().await;
+    planner.plan.report.note(outcome, None, None)?;
+    let configured = std::mem::take(&mut planner.configured);
+    for (index, &subject) in configured.iter().enumerate() {
+        progress(format!("compared the settings of {index} of {}", counted(configured.len(), "subject")));
+        let outcome = planner.compare_settings(subject).await;
         planner.plan.report.note(outcome, Some(subject), None)?;
     }
 
@@ -114,10 +134,10 @@ impl VersionKey {
     }
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
     /// Plans to copy the global settings. If the target also has other subjects, their settings must not change, so
     /// the copied subjects get the source's global settings as their own instead.
-    async fn compare_global_settings(&mut self, is_target_shared: bool) -> Result<()> {
+    async fn compare_global_settings(&mut self) -> Result<()> {
         let (wanted, has_rules) = self.source.settings_and_rules(None).await?;
         let current = self.target.settings(None).await?;
 
@@ -130,7 +150,7 @@ impl Planner<'_> {
             settings.normalize = Some(normalize);
         }
 
-        if is_target_shared {
+        if self.is_target_shared {
             self.inherited = settings;
         } else if settings != Settings::default() {
             self.plan.settings.push(SettingsChange { subject: None, settings, needs_reset: false });
@@ -138,7 +158,7 @@ impl Planner<'_> {
         self.check_rules(has_rules)
     }
 
-    async fn compare_subject(&mut self, subject: &str) -> Result<()> {
+    async fn compare_subject(&mut self, subject: &'a str) -> Result<()> {
         segment(subject).map_err(|error| NotCopied(error.to_string()))?;
         if subject.starts_with(":.") {
             bail!(NotCopied("it is in a context, whose ids are separate from those of other subjects".to_owned()));
@@ -149,17 +169,23 @@ impl Planner<'_> {
 
         let mut is_complete = true;
         let newest = history.keys().next_back().copied();
-        for (version, state) in history {
+        // The versions that the target has come first, because they show whether the subject is foreign.
+        let (present, absent): (Vec<_>, Vec<_>) =
+            history.into_iter().partition(|(version, _)| target_history.contains_key(version));
+        let mut is_foreign = !target_history.is_empty() && !self.options.force;
+        for (version, state) in present.into_iter().chain(absent) {
             let key = VersionKey { subject: subject.to_owned(), version };
             let target_state = target_history.get(&version).copied();
             // The newest version is compared every time, which reveals a subject that was deleted and created again.
             if target_state == Some(state) && Some(version) != newest && self.known.contains(&key) {
-                self.plan.equal.insert(key);
-                continue;
+                self.plan.equal.insert(key.clone());
+            } else {
+                let outcome = self.compare_version(key.clone(), state, target_state, is_foreign).await;
+                is_complete &= self.plan.report.note(outcome, Some(subject), Some(version))?;
             }
-            let outcome = self.compare_version(key, state, target_state).await;
-            is_complete &= self.plan.report.note(outcome, Some(subject), Some(version))?;
+            is_foreign &= !self.plan.equal.contains(&key);
         }
+        self.is_target_shared |= is_foreign;
 
         if self.plan.default_mode != Mode::Import && self.target.mode(Some(subject)).await? == Some(Mode::Import) {
             self.plan.report.importing_subjects.push(subject.to_owned());
@@ -169,8 +195,11 @@ impl Planner<'_> {
                 shell_word(subject)
             ));
         }
-        // A subject with a conflict may be somebody else's, so it keeps its settings.
-        if is_complete { self.compare_settings(subject).await } else { Ok(()) }
+        // A subject with a conflict may be somebody else's too, so it keeps its settings.
+        if is_complete && !is_foreign {
+            self.configured.push(subject);
+        }
+        Ok(())
     }
 
     async fn compare_settings(&mut self, subject: &str) -> Result<()> {
@@ -194,6 +223,7 @@ impl Planner<'_> {
         key: VersionKey,
         state: VersionState,
         target_state: Option<VersionState>,
+        is_foreign: bool,
     ) -> Result<()> {
         let (id, schema) = self.read_version(&key).await?;
         let existing = match target_state {
@@ -211,6 +241,10 @@ impl Planner<'_> {
         }
         if let Some(other) = other_id {
             return self.version_conflict(&key, id, other, with_same_id.is_some());
+        }
+
+        if is_foreign && !is_present {
+            return self.foreign_version(&key, id, with_same_id.is_some());
         }
 
         let needs_deletion = state == VersionState::Deleted && target_state != Some(VersionState::Deleted);
@@ -255,6 +289,18 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Reports a version that is not added to a foreign subject. This too is just a warning once the target has its id.
+    fn foreign_version(&mut self, key: &VersionKey, id: SchemaId, has_id: bool) -> Result<()> {
+        let VersionKey { subject, version } = key;
+        if !has_id {
+            bail!(NotCopied(IS_FOREIGN.to_owned()));
+        }
+        self.plan.report.warnings.push(format!(
+            "subject {subject} version {version}: {IS_FOREIGN}; the target has id {id}, so records can be decoded"
+        ));
+        Ok(())
+    }
+
     /// Reads a version from the source, and fails unless it can be imported as it is.
     async fn read_version(&self, key: &VersionKey) -> Result<(SchemaId, SchemaResponse)> {
         let Some(schema) = self.source.version(&key.subject, VersionChoice::Number(key.version)).await? else {
@@ -289,7 +335,7 @@ impl Planner<'_> {
     }
 
     fn check_rules(&self, has_rules: bool) -> Result<()> {
-        if has_rules && !self.drop_rules {
+        if has_rules && !self.options.drop_rules {
             bail!(NotCopied(HAS_RULES.to_owned()));
         }
         Ok(())
