@@ -3,7 +3,7 @@
 use std::fmt;
 
 use ouzel_protocol::native::{MirrorState, OffsetGap};
-use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, PartitionIndex, TopicId};
 
 use ouzel_broker_core::{GroupRules, GroupSettings, MetadataImage};
 
@@ -45,6 +45,11 @@ pub trait Topics: fmt::Debug {
         &[]
     }
 
+    /// Returns the first leader epoch of a partition's assignment, which rises whenever its log may have lost records.
+    fn first_epoch(&self, _topic_id: TopicId, _partition: PartitionIndex) -> LeaderEpoch {
+        LeaderEpoch(0)
+    }
+
     /// Returns the rules that follow from the settings of a group.
     fn group_rules(&self, _group_id: &str) -> &GroupRules {
         GroupSettings::unset().rules()
@@ -80,6 +85,10 @@ impl Topics for MetadataImage {
 
     fn gaps(&self, topic_id: TopicId, partition: PartitionIndex) -> &[OffsetGap] {
         self.topic(topic_id).map_or(&[], |topic| topic.gaps(partition))
+    }
+
+    fn first_epoch(&self, topic_id: TopicId, partition: PartitionIndex) -> LeaderEpoch {
+        self.partition(topic_id, partition).map_or(LeaderEpoch(0), |partition| partition.leader_epoch)
     }
 
     fn group_rules(&self, group_id: &str) -> &GroupRules {

@@ -61,7 +61,7 @@ impl GroupCoordinator {
             }
         }
         if let Some(group) = self.share_group(&request.group) {
-            due.retain(|at, offset| !group.starts_at(*at, *offset));
+            due.retain(|at, offset| !group.starts_at(&*self.topics, *at, *offset));
         }
         due
     }

@@ -9,6 +9,7 @@ use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::Generation;
 use crate::partition_set::TopicPartition;
+use crate::topics::Topics;
 
 impl ShareGroup {
     /// Returns whether a worker has made progress in a topic, or somebody has reset the group there.
@@ -17,8 +18,15 @@ impl ShareGroup {
     }
 
     /// Returns whether a partition starts at `offset` and has no history of deliveries.
-    pub(crate) fn starts_at(&self, at: TopicPartition, offset: Offset) -> bool {
-        self.table.progress(at).is_some_and(|progress| progress.next_offset() == offset && progress.run_count() == 0)
+    ///
+    /// A start from before a rescue or a restore doesn't count. The leader would cut it back to the records that
+    /// survived (rule S12), although the copier has since put the same jobs back at the same offsets.
+    pub(crate) fn starts_at(&self, topics: &dyn Topics, at: TopicPartition, offset: Offset) -> bool {
+        self.table.progress(at).is_some_and(|progress| {
+            progress.next_offset() == offset
+                && progress.run_count() == 0
+                && progress.leader_epoch() >= topics.first_epoch(at.topic_id, at.partition)
+        })
     }
 
     /// Lets the copier replace the state that the group has in a topic.
@@ -36,7 +44,7 @@ impl ShareGroup {
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
         let mut changed = starts.clone();
-        changed.retain(|at, start| !self.starts_at(*at, start.offset));
+        changed.retain(|at, start| !self.starts_at(ctx.topics, *at, start.offset));
         if self.set_starts(ctx, &changed, StartCause::Copy, effects)? && self.epoch == Generation(0) {
             self.bump(effects);
         }
