@@ -73,10 +73,9 @@ impl Adoption {
         for name in names {
             let own_id = copier.target_catalog.borrow().topics.get(&name).map(|topic| topic.topic_id);
             let adopted_before = copier.topics.borrow().get(&name).map(|one| one.description.state.adopted_promotion);
-            let successor = of_source.iter().find(|theirs| {
-                let MirrorSource { cluster_id, topic_id } = &theirs.state.source;
-                theirs.name == name && *cluster_id == copier.target.cluster_id && Some(*topic_id) == own_id
-            });
+            // Only the topic's id counts, because this cluster has got a new one if it was restored after the failover.
+            let successor =
+                of_source.iter().find(|theirs| theirs.name == name && Some(theirs.state.source.topic_id) == own_id);
 
             let result = match successor {
                 Some(theirs) if Some(theirs.state.promotion) == adopted_before => continue,

@@ -57,7 +57,8 @@ impl Catalog {
         let metadata: MetadataResponse<'_> = response.decode().map_err(|error| cluster.failed(error))?;
         if metadata.cluster_id != Some(&cluster.cluster_id) {
             let found = metadata.cluster_id.unwrap_or_default().to_owned();
-            return Err(MirrorError::OtherCluster { expected: cluster.cluster_id.clone(), found });
+            let expected = cluster.cluster_id.clone();
+            return Err(MirrorError::OtherCluster { cluster: cluster.name, expected, found });
         }
 
         let mut catalog = Catalog::default();

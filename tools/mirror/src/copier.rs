@@ -12,7 +12,7 @@ use ouzel_migration::topics::Place;
 use ouzel_protocol::native::{MirrorDescription, MirrorPhase, MirrorProblem, MirrorProblemKind};
 use ouzel_toolkit::kafka::Target;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Bound, Catalog};
 use crate::endpoint::Endpoint;
 use crate::error::MirrorError;
 use crate::history::{Log, LogPair};
@@ -57,6 +57,8 @@ pub struct Copier {
     pub(crate) target: Endpoint,
     pub(crate) admin: Admin,
     pub(crate) selection: Selection,
+    /// The source's cluster id, and those that it had before a restore or a recovery.
+    pub(crate) source_ids: RefCell<BTreeSet<String>>,
     pub(crate) source_catalog: RefCell<Rc<Catalog>>,
     pub(crate) target_catalog: RefCell<Rc<Catalog>>,
     /// The selected topics here that follow the source, or did until they were promoted.
@@ -107,6 +109,7 @@ impl Copier {
         }
 
         Ok(Copier {
+            source_ids: BTreeSet::from([source.cluster_id.clone()]).into(),
             source,
             target,
             admin,
@@ -148,6 +151,20 @@ impl Copier {
     pub(crate) async fn refresh_catalogs(&self) -> Result<(), MirrorError> {
         self.source_catalog.replace(Rc::new(Catalog::read(&self.source, &self.selection).await?));
         self.target_catalog.replace(Rc::new(Catalog::read(&self.target, &self.selection).await?));
+        Ok(())
+    }
+
+    /// Forgets how far a partition was copied if it has since lost records here, for example in a rescue. While its
+    /// source is idle, no failed import would show that.
+    pub(crate) async fn check_mirror_ends(&self) -> Result<(), MirrorError> {
+        let copied = Vec::from_iter(self.partitions().into_iter().filter_map(|one| Some((one.copied_to.get()?, one))));
+        let catalog = Catalog::read(&self.target, &self.selection).await?;
+        let ends = catalog.offsets(&self.target, Bound::HighWatermark).await;
+        for (copied_to, partition) in copied {
+            if ends.get(&partition.place).is_some_and(|end| *end < copied_to) {
+                partition.copied_to.set(None);
+            }
+        }
         Ok(())
     }
 

@@ -20,8 +20,11 @@ pub enum MirrorError {
     SameCluster,
     #[error("the source has no cluster id, so it must be older than Kafka 0.11, which cannot be mirrored")]
     NoClusterId,
-    #[error("the source is now cluster {found} instead of {expected}; check its address")]
-    OtherCluster { expected: String, found: String },
+    #[error(
+        "{cluster} now has the id {found} instead of {expected}; if it has been restored or recovered, run the command \
+         again, and otherwise check its address"
+    )]
+    OtherCluster { cluster: &'static str, expected: String, found: String },
     #[error("nothing was promoted:\n  {}", .0.join("\n  "))]
     Blocked(Vec<String>),
 }

@@ -57,8 +57,9 @@ struct TopicRounds<'a> {
     checked_ends: BTreeMap<Place, Offset>,
 }
 
-/// Follows the source. It retries after every failure, and only ends when you drop it, which is safe at any time.
-pub async fn follow(copier: &Copier, options: FollowOptions<'_>) -> Infallible {
+/// Follows the source, and retries after every failure. It only returns if one of the clusters has been replaced, because
+/// nothing that the copier knows is valid then. Dropping it is safe at any time.
+pub async fn follow(copier: &Copier, options: FollowOptions<'_>) -> MirrorError {
     let latest = RefCell::new(BTreeMap::new());
     let serve_metrics = async {
         let Some(listener) = options.metrics else { return std::future::pending().await };
@@ -67,15 +68,15 @@ pub async fn follow(copier: &Copier, options: FollowOptions<'_>) -> Infallible {
     };
 
     tokio::select! {
-        never = records::copy(copier, options.bytes_per_second) => never,
-        never = follow_topics(copier, options.adopts, &latest) => never,
-        never = follow_groups(copier) => never,
-        never = follow_the_rest(copier, options.copies_access, options.schemas) => never,
+        never = records::copy(copier, options.bytes_per_second) => match never {},
+        error = follow_topics(copier, options.adopts, &latest) => error,
+        never = follow_groups(copier) => match never {},
+        never = follow_the_rest(copier, options.copies_access, options.schemas) => match never {},
         never = serve_metrics => never,
     }
 }
 
-async fn follow_topics(copier: &Copier, adopts: bool, latest: &RefCell<BTreeMap<String, MirrorReport>>) -> Infallible {
+async fn follow_topics(copier: &Copier, adopts: bool, latest: &RefCell<BTreeMap<String, MirrorReport>>) -> MirrorError {
     let mut rounds = TopicRounds {
         copier,
         adoption: adopts.then(Adoption::default),
@@ -90,6 +91,7 @@ async fn follow_topics(copier: &Copier, adopts: bool, latest: &RefCell<BTreeMap<
                 latest.replace(rounds.reporter.reports.clone());
                 sleep_until(next.into()).await;
             }
+            Err(error @ MirrorError::OtherCluster { .. }) => return error,
             Err(error) => {
                 copier.warn(format!("{error}; trying again"));
                 sleep(RETRY_PAUSE).await;
@@ -118,6 +120,7 @@ impl TopicRounds<'_> {
             copier.warn(format!("--topic {pattern} matches no topic that the source shows to our user"));
         }
 
+        copier.check_mirror_ends().await?;
         let read_ms = now_ms();
         let offsets = copier.source_catalog().offsets(&copier.source, Bound::HighWatermark).await;
         self.watch_promoted(&offsets).await;
@@ -217,6 +220,9 @@ async fn copy_groups(copier: &Copier, previous: Option<GroupSnapshot>) -> Result
             snapshot.report_wait(copier);
         }
         sleep(COVERAGE_CHECK_PAUSE).await;
+    }
+    if !snapshot.groups.is_empty() {
+        copier.check_mirror_ends().await?;
     }
     let omissions = snapshot.commit(copier).await?;
     snapshot.report(copier, &omissions);

@@ -35,7 +35,7 @@ async fn find_position(copier: &Copier, partition: &MirrorPartition) -> Result<P
     let place = &partition.place;
     // The epoch is from before the proof, so a fetch fails if the leader has changed at any time since.
     let leader = copier.source_catalog().leader(place).ok_or_else(|| "it has no leader on the source".to_owned())?;
-    let end = mirror_end(copier, partition).await?;
+    let end = import_nothing(copier, partition, Offset::ZERO, Offset::ZERO).await?;
     let logs = || copier.log_pair(place, copier.is_compacted(&place.0));
     let start = match end {
         Offset::ZERO => end,
@@ -46,6 +46,10 @@ async fn find_position(copier: &Copier, partition: &MirrorPartition) -> Result<P
 
     if end > Offset::ZERO && !Mutation::MirrorProofSkipped.is_active() {
         prove_prefix(&logs()?, source_start, end).await?;
+    }
+    // A full disk refuses an import with records, and with it the log start that would free space.
+    if source_start.min(end) > start {
+        import_nothing(copier, partition, end, source_start.min(end)).await?;
     }
     // A new mirror starts wherever its source does, but an empty one that was in sync has missed records.
     let was_in_sync = copier.topics.borrow().get(&place.0).is_some_and(|one| one.description.report.synced_ms > 0);
@@ -92,16 +96,16 @@ pub(crate) async fn has_source_records(copier: &Copier, place: &Place) -> Result
     prove_prefix(&logs, start, end).await.map(drop)
 }
 
-/// Returns the durable end of a mirror, which an import without batches reports.
-async fn mirror_end(copier: &Copier, partition: &MirrorPartition) -> Result<Offset, String> {
+/// Returns the durable end of a mirror. If that is `previous_end`, also raises its log start.
+async fn import_nothing(
+    copier: &Copier,
+    partition: &MirrorPartition,
+    previous_end: Offset,
+    log_start: Offset,
+) -> Result<Offset, String> {
     let (topic, index) = &partition.place;
-    let request = ImportRequest {
-        topic_id: partition.topic_id,
-        partition: *index,
-        previous_end: Offset::ZERO,
-        log_start: Offset::ZERO,
-        batches: Bytes::new(),
-    };
+    let topic_id = partition.topic_id;
+    let request = ImportRequest { topic_id, partition: *index, previous_end, log_start, batches: Bytes::new() };
     let result = copier.admin.import_many(&[(topic.as_str(), request)]).await.remove(0);
     result.map(|response| response.log_end).map_err(|error| error.to_string())
 }

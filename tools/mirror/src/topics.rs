@@ -60,9 +60,18 @@ pub(crate) async fn look(copier: &Copier, look: Look) -> Result<(), MirrorError>
 /// Returns the selected mirrors of the source, and the topics that were promoted from it.
 pub(crate) async fn mirrors(copier: &Copier) -> Result<Vec<MirrorDescription>, MirrorError> {
     let mut mirrors = copier.admin.mirrors().await?;
-    mirrors.retain(|mirror| {
-        mirror.state.source.cluster_id == copier.source.cluster_id && copier.selection.has_topic(&mirror.name)
-    });
+    mirrors.retain(|mirror| copier.selection.has_topic(&mirror.name));
+
+    // A restore or a recovery gives the source a new cluster id, but its topics keep theirs.
+    let source = copier.source_catalog();
+    let mut source_ids = copier.source_ids.borrow_mut();
+    for mirror in &mirrors {
+        let MirrorSource { cluster_id, topic_id } = &mirror.state.source;
+        if *topic_id != TopicId(0) && source.topics.get(&mirror.name).is_some_and(|one| one.topic_id == *topic_id) {
+            source_ids.insert(cluster_id.clone());
+        }
+    }
+    mirrors.retain(|mirror| source_ids.contains(&mirror.state.source.cluster_id));
     Ok(mirrors)
 }
 

@@ -185,7 +185,8 @@ fn step(partition: &MirrorPartition, position: Position, result: &FetchPartition
     let source_start = offset(result.log_start_offset).unwrap_or(position.start);
     partition.compare_starts(position.start, source_start);
     let log_start = source_start.min(run.end).max(position.start);
-    if run.end == position.end && log_start == position.start {
+    // If the mirror's end is in doubt, even an import without batches checks it.
+    if run.end == position.end && log_start == position.start && partition.copied_to.get().is_some() {
         return Ok((None, position));
     }
 

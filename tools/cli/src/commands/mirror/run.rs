@@ -50,7 +50,7 @@ pub(super) async fn run(args: &RunArgs, broker: &BrokerArgs, json: bool) -> Resu
         metrics,
     };
     tokio::select! {
-        never = follow(&copier, options) => match never {},
+        error = follow(&copier, options) => Err(error.into()),
         _ = signals.next() => Ok(()),
     }
 }

@@ -178,5 +178,12 @@ fn warnings(backup: &Backup, topic: &Topic) -> Vec<String> {
     let omitted = topic.partitions.iter().filter_map(|one| PartitionFault::omitted_from(backup, one.partition_id));
     let mut warnings = Vec::from_iter(omitted.map(|fault| fault.to_string()));
     warnings.extend(backup.header.omissions.transaction_warning("the backup"));
+    if topic.is_mirror() {
+        warnings.push(format!(
+            "{} was a mirror, but is restored as an ordinary topic, which accepts producers and applies its retention; \
+             to follow the source again, delete it and let `ouzel mirror run` copy it",
+            topic.name
+        ));
+    }
     warnings
 }
