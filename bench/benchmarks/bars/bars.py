@@ -257,10 +257,14 @@ def judge_distance(rounds):
 
 
 def judge_start(rounds):
-    empty, idle = (median(rounds, lambda s, at=at: s["empty-broker"][at]) for at in ("ready_s", "idle_cpu"))
+    empty, idle, rss, anonymous = (
+        median(rounds, lambda s, at=at: s["empty-broker"][at]) for at in ("ready_s", "idle_cpu", "rss", "anonymous")
+    )
     killed = median(rounds, lambda s: s["restart"]["ready_s"])
     return verdict(
-        empty < 1 and killed < 3 and idle < 0.005, f"{empty:.2f} s empty, {killed:.2f} s after a kill, {idle:.2%} idle"
+        empty < 1 and killed < 3 and idle < 0.005,
+        f"{empty:.3f} s empty, {killed:.2f} s after a kill, {idle:.2%} idle "
+        f"with {rss / 2**20:.1f} MiB, of which {anonymous / 2**20:.1f} are anonymous",
     )
 
 

@@ -36,7 +36,12 @@ def native_reads(machine):
 def empty_broker(machine):
     with machine.new_directory() as data_dir, Serve(machine, data_dir) as broker:
         time.sleep(1)
-        return {"ready_s": broker.ready_s, "idle_cpu": broker.idle_cpu(machine.seconds)}
+        return {
+            "ready_s": broker.ready_s,
+            "idle_cpu": broker.idle_cpu(machine.seconds),
+            "rss": broker.memory_bytes(),
+            "anonymous": broker.memory_bytes("RssAnon"),
+        }
 
 
 def restart(machine):
