@@ -38,8 +38,8 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use nodes::{Nodes, PATIENCE, until};
-use ouzel_broker_core::Command;
-use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::coordination::partition_for;
+use ouzel_broker_core::metadata::internal::{INTERNAL_PARTITION_COUNT, OFFSETS_TOPIC};
 use ouzel_client::{
     Client, ClientConfig, ConsumerConfig, GroupConsumerConfig, NewTopic, OffsetReset, OutOfRange, Partitions,
     ProducerConfig, Record, StartAt, Subscription, TopicPartition,
@@ -47,7 +47,7 @@ use ouzel_client::{
 use ouzel_protocol::kafka::*;
 use ouzel_protocol::native;
 use ouzel_protocol::{
-    BatchBuilder, Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId, peer,
+    BatchBuilder, Codec, Dialect, ErrorCode, NodeId, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId, peer,
 };
 use support::kafka::{fetch_request, listed_offset, produce_request, produce_result};
 use support::{batch, numbered};
@@ -358,16 +358,7 @@ async fn an_empty_directory_replaces_the_only_replica_of_a_partition_only_if_the
 #[tokio::test(flavor = "multi_thread")]
 async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordinator_are_removed() {
     let mut nodes = Nodes::new([1; 3]);
-    // With one replica, the group has no coordinator for as long as its node is down.
-    let Command::CreateTopic { name, partitions, configs, .. } =
-        Command::create_internal_topic(OFFSETS_TOPIC, TopicId(2))
-    else {
-        unreachable!("the command creates a topic")
-    };
-    let offsets = NewTopic::named(name).partitions(partitions).replication_factor(1);
     let admin = connect(&nodes, 0).await.admin();
-    in_time(admin.create_topic(configs.into_iter().fold(offsets, |topic, (key, value)| topic.config(key, value))))
-        .await;
     let at = |topic| TopicPartition::new(topic, PartitionIndex(0));
     for topic in ["deleted", "kept"] {
         nodes.create(topic, 1, &[]);
@@ -377,6 +368,16 @@ async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordin
     let coordinator = until("node 0 knows the coordinator", || {
         let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });
         usize::try_from(found.decode::<FindCoordinatorResponse<'_>>().node_id).ok()
+    });
+    // With one replica, the group has no coordinator for as long as its node is down.
+    let partition = partition_for("g", INTERNAL_PARTITION_COUNT);
+    in_time(admin.reassign(OFFSETS_TOPIC, partition, &[NodeId(coordinator as u32)])).await;
+    until("the group's partition has one replica", || {
+        let response = nodes.kafka(coordinator).ask(12, &all_topics());
+        let metadata = response.decode::<MetadataResponse<'_>>();
+        let offsets = metadata.topics.iter().find(|topic| topic.name == Some(OFFSETS_TOPIC))?;
+        let row = offsets.partitions.iter().find(|row| row.partition_index == partition.0.cast_signed())?;
+        (row.replica_nodes.iter().count() == 1).then_some(())
     });
     nodes.stop(coordinator);
     in_time(connect(&nodes, (coordinator + 1) % 3).await.admin().delete_topic("deleted")).await;
