@@ -94,19 +94,20 @@ impl WriteBackQueue {
     /// Queues partitions for write-back, roughly the largest first, because one large write frees as much memory as
     /// hundreds of small ones. Does nothing until the queue is empty, since others may be the largest by then.
     ///
-    /// `wanted_bytes` only sizes one round. A partition counts towards it once for each rank that it is in, so a round
-    /// can fall short, but another one follows each commit and write-back for as long as the pressure lasts.
+    /// `wanted_bytes` only sizes one round. Another one follows each commit and write-back while the pressure lasts.
     pub(crate) fn queue_biggest(&self, partitions: &Partitions, wanted_bytes: u64) {
         if !self.queue.borrow().is_empty() {
             return;
         }
+        // A partition that has grown is in several ranks, but must only count once.
+        let mut counted = BTreeSet::new();
         let mut counted_bytes = 0;
         while counted_bytes < wanted_bytes {
             let Some((id, slot)) = self.ranks.pop() else { return };
             let Ok(handle) = partitions.find(id) else { continue };
             let mut partition = handle.borrow_mut();
             let writable = partition.writable_bytes();
-            if self.ranks.confirm_or_rerank(id, &mut partition.ranked, slot, writable) {
+            if self.ranks.confirm_or_rerank(id, &mut partition.ranked, slot, writable) && counted.insert(id) {
                 self.queue(&partition);
                 counted_bytes += writable;
             }
@@ -116,7 +117,28 @@ impl WriteBackQueue {
 
 #[cfg(test)]
 mod tests {
+    use ouzel_runtime::chunk_ledger;
+
     use super::*;
+    use crate::config::{BLOCK, PartitionConfig};
+
+    #[test]
+    fn a_partition_in_several_ranks_counts_once_towards_a_round() {
+        let queue = WriteBackQueue::default();
+        let partitions = Partitions::default();
+        for (id, blocks) in [(0, 8), (1, 1)] {
+            let mut partition = Partition::new(PartitionId(id), PartitionConfig::default(), chunk_ledger());
+            for _ in 0..blocks {
+                partition.appended += BLOCK as u64;
+                partition.durable = partition.appended;
+                queue.note_grown(&mut partition);
+            }
+            partitions.add(partition);
+        }
+
+        queue.queue_biggest(&partitions, 9 * BLOCK as u64);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.next())), [PartitionId(0), PartitionId(1)]);
+    }
 
     #[test]
     fn write_backs_are_spread_by_the_rate_of_the_journal() {
