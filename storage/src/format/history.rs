@@ -10,6 +10,8 @@
 //! | 12..16 | CRC-32C of header and content, with these four bytes as zeros |
 //! | 16..20 | length of the content |
 //! | 20.. | content |
+//!
+//! Later versions must keep this header, because it lets an older binary tell their slots from damaged ones.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
@@ -22,6 +24,8 @@ pub const FILE_NAME: &str = "history";
 pub const SLOT_BYTES: usize = 9 * BLOCK;
 /// Largest content.
 pub const CONTENT_BYTES_MAX: usize = SLOT_BYTES - size_of::<Header>();
+/// The `what` of the error for a slot that is intact, but has an unsupported format version.
+pub(crate) const VERSION_RULE: &str = "version of the history";
 
 const MAGIC: u64 = u64::from_le_bytes(*b"OUZLHIST");
 const VERSION: u32 = 1;
@@ -59,10 +63,11 @@ fn decode_slot(slot: &[u8]) -> Result<Option<&[u8]>, FormatError> {
     let short = |expected: usize| FormatError::new("length of the history", expected as u64, slot.len() as u64);
     let (header, _) = Header::read_from_prefix(slot).map_err(|_| short(size_of::<Header>()))?;
     FormatError::equal("magic of the history", MAGIC, header.magic.get())?;
-    FormatError::equal("version of the history", VERSION, header.version.get())?;
     let end = size_of::<Header>() + header.length.get() as usize;
     let used = slot.get(..end).ok_or_else(|| short(end))?;
     FormatError::equal("CRC of the history", checksum_with_hole(used, CRC_AT).unwrap_or_default(), header.crc.get())?;
+    // We check the version last, so that damage to it is not mistaken for a newer format.
+    FormatError::equal(VERSION_RULE, VERSION, header.version.get())?;
     Ok(used.get(size_of::<Header>()..))
 }
 
@@ -76,6 +81,8 @@ mod tests {
         let slot = encode(b"abc");
         assert!(slot.starts_with(b"OUZLHIST\x01\0\0\0") && slot.ends_with(b"\x03\0\0\0abc"));
         assert_eq!(decode(&slot), [Ok(Some(&b"abc"[..])), Ok(None)]);
-        for_every_flipped_bit(&slot, |position, damaged| assert!(decode(damaged)[0].is_err(), "byte {position}"));
+        for_every_flipped_bit(&slot, |position, damaged| {
+            assert!(decode(damaged)[0].is_err_and(|error| error.what != VERSION_RULE), "byte {position}");
+        });
     }
 }

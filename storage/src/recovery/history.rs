@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use ouzel_runtime::{AlignedBuf, File, Shard};
 
 use crate::error::{IoContext, StorageError};
-use crate::format::history::{FILE_NAME, SLOT_BYTES, decode, encode};
+use crate::format::history::{FILE_NAME, SLOT_BYTES, VERSION_RULE, decode, encode};
 use crate::format::padded_to_block;
 use crate::recovery::node_state::open_or_create;
 use crate::space::reserve::with_previous_reserves;
@@ -26,7 +26,7 @@ impl HistoryFile {
     /// a full disk, releases the previous start's reserves to make room.
     ///
     /// # Errors
-    /// [`StorageError::Io`] if the disk fails.
+    /// [`StorageError::Corrupt`] if a newer version of ouzel wrote the file. [`StorageError::Io`] if the disk fails.
     pub async fn open(shard: &Shard, data_dir: &Path) -> Result<(Self, Option<Vec<u8>>), StorageError> {
         let path = data_dir.join(FILE_NAME);
         let open = async || open_or_create(shard, &path, 2 * SLOT_BYTES).await.during("open history", &path);
@@ -38,7 +38,12 @@ impl HistoryFile {
 
         let (bytes, buf) = file.read_new(2 * SLOT_BYTES, 0).await.during("read history", &path)?;
         let slots = decode(&buf[..bytes]);
-        for error in slots.iter().filter_map(|slot| slot.err()) {
+        for (slot, position) in slots.iter().zip([0, SLOT_BYTES as u64]) {
+            let Err(error) = slot else { continue };
+            if error.what == VERSION_RULE {
+                let detail = format!("version {} needs a newer ouzel", error.got);
+                return Err(StorageError::corrupt("history", &path, position, detail));
+            }
             tracing::warn!(
                 path = %path.display(), %error,
                 "incomplete slot in the history file: the next write will replace it"
@@ -76,11 +81,29 @@ impl HistoryFile {
 mod tests {
     use std::cell::Cell;
 
-    use ouzel_runtime::sim::{SimDisk, run_sim};
+    use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
     use rand::rngs::SmallRng;
     use rand::{RngExt, SeedableRng};
 
     use super::*;
+    use crate::format::checksum_with_hole;
+
+    #[test]
+    fn a_history_from_a_newer_version_is_refused_instead_of_being_replaced() {
+        let mut slot = encode(b"abc");
+        slot[8] = 2;
+        let crc = checksum_with_hole(&slot, 12).expect("a whole header");
+        slot[12..16].copy_from_slice(&crc.to_le_bytes());
+
+        let outcome = run_sim(1, SimDisk::new(1), async |shard| {
+            let (history, _) = HistoryFile::open(&shard, Path::new("/")).await.expect("the file opens");
+            let mut block = AlignedBuf::zeroed(padded_to_block(slot.len()));
+            block[..slot.len()].copy_from_slice(&slot);
+            history.file.write_at(block, SLOT_BYTES as u64).await.0.expect("a healthy disk");
+            HistoryFile::open(&shard, Path::new("/")).await.expect_err("a newer format").to_string()
+        });
+        assert!(matches!(outcome, SimOutcome::Done(error) if error.ends_with("version 2 needs a newer ouzel")));
+    }
 
     #[test]
     fn a_written_history_survives_kills_and_power_cuts() {
