@@ -24,7 +24,7 @@ use crate::state::damage::DamagedRange;
 use crate::state::partition::{Phase, Segment, SharedPartition};
 use crate::store::Store;
 use crate::write::ack::Ack;
-use crate::write::removal::{remove_replaced, remove_segment_files};
+use crate::write::removal::{remove_replaced, remove_unused_output};
 use crate::write::segment_writer::{SegmentWriter, WrittenSegment};
 use crate::write::sync::sync_partition;
 use crate::write::write_back::write_back_and_sync;
@@ -220,7 +220,7 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
         let written = self.write(new, end, segment.end - segment.start).await;
         self.handle.borrow_mut().leaving.retain(|id| *id != new);
         if let Err(halt) = written.and_then(|written| self.replace(&segment, new, written)) {
-            remove_segment_files(self.core, new).await?;
+            remove_unused_output(self.core, new).await?;
             return Err(halt);
         }
         self.core.metrics.note_repair(new.partition, base..end);

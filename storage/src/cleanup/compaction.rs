@@ -42,7 +42,7 @@ use crate::format::segment_times::SegmentTimes;
 use crate::read::outcomes::Outcomes;
 use crate::segment::segment_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
-use crate::write::removal::{remove_replaced, remove_segment_files};
+use crate::write::removal::{remove_replaced, remove_unused_output};
 use crate::write::segment_writer::{SegmentWriter, WrittenSegment};
 use crate::write::write_back::write_back_and_sync;
 
@@ -299,7 +299,7 @@ impl<'a> Cleaner<'a> {
         let old: Vec<SegmentId> = group.iter().map(|segment| segment.id(self.id)).collect();
         let replaced = written.and_then(|written| self.replace(group, new, &old, written, is_last));
         if !replaced.as_ref().is_ok_and(|written| written.bytes > 0) {
-            let removed = remove_segment_files(self.core, new).await;
+            let removed = remove_unused_output(self.core, new).await;
             if removed.is_err() && replaced.is_ok() {
                 // The old segments have already left the log, so their files must still be removed.
                 self.core.replaced.add(&old, 0);

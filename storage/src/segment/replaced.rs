@@ -1,5 +1,6 @@
 //! The segments that compaction has replaced, and that the last checkpoint may still name. Their files stay until the
-//! next one (`write/removal.rs`). Lives on the owner shard.
+//! next one (`write/removal.rs`). Also lists the unused outputs of rewrites that could not be deleted. Lives on the
+//! owner shard.
 
 use std::cell::{Cell, RefCell};
 
@@ -12,6 +13,8 @@ const WEIGHT_BYTES_MIN: u64 = 128 * 1024;
 pub(crate) struct ReplacedSegments {
     ids: RefCell<Vec<SegmentId>>,
     weight_bytes: Cell<u64>,
+    /// Segments that never became part of a log, and whose deletion has failed.
+    pub(crate) unused: RefCell<Vec<SegmentId>>,
 }
 
 impl ReplacedSegments {

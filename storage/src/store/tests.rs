@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use ouzel_protocol::Codec;
 use ouzel_protocol::batch::{batches, parse_header};
 use ouzel_protocol::records::{BatchBuilder, Dialect};
-use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+use ouzel_runtime::sim::{Fault, SimDisk, SimOutcome, run_sim};
 
 use super::*;
 use crate::both::both;
@@ -185,6 +185,27 @@ fn a_flipped_bit_in_a_direct_write_that_no_checkpoint_covers_costs_one_batch() {
         assert!(matches!(error, StorageError::DamagedRecords { from: Offset(5), end: Offset(6), .. }), "{error}");
         consume(store, 6..20).await;
     });
+}
+
+#[test]
+fn a_spare_is_deleted_even_if_opening_or_unlinking_it_fails_once() {
+    for failing_op in [1, 2] {
+        let disk = SimDisk::new(1);
+        with_store(&disk, 1, config(), async |store| {
+            let core = &store.0;
+            let path = store.data_dir().join("0000000000000000.spare");
+            core.shard.fs().open(&path, ouzel_runtime::OpenMode::Create).await.expect("created");
+            // Let the work of the start end, so that the fault hits the spare.
+            core.shard.sleep(Duration::from_secs(10)).await;
+
+            core.segments.spares.add(crate::segment::Spare { partition: ID, path: path.clone(), bytes: 1 });
+            disk.fail_op(failing_op, Fault::Eio);
+            remove_spares(core).await;
+            assert_eq!(disk.stats().faults, 1);
+            core.shard.sleep(Duration::from_secs(1)).await;
+            assert!(disk.read_file(&path).is_err(), "the spare is left after operation {failing_op} failed");
+        });
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ouzel_runtime::OpenMode;
 
 use crate::copies::{Proof, delete_replica};
 use crate::core::Core;
-use crate::error::StorageError;
+use crate::error::{StorageError, if_there};
 use crate::format::check::SegmentId;
 use crate::segment::freeing::DeletedSegment;
 use crate::segment::{OpenSegment, SPARE_KIND, Spare, segment_path};
@@ -37,12 +37,12 @@ const SPARE_FREE_FACTOR: u64 = 4;
 /// How long a partition keeps its spares after its last direct write.
 const SPARE_TIME: Duration = Duration::from_secs(2);
 
-/// Writes a checkpoint, and then removes the files of the segments that compaction has replaced. Does nothing if there
-/// are none. See [`crate::Store::remove_replaced`].
+/// Writes a checkpoint, and then removes the files of the segments that compaction has replaced. Needs no checkpoint if
+/// there are none. Also retries [`remove_unused_output`] where it has failed. See [`crate::Store::remove_replaced`].
 pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError> {
     let replaced = core.replaced.take();
     if replaced.is_empty() {
-        return Ok(());
+        return retry_unused_outputs(core).await;
     }
 
     // The last checkpoint may still name these segments, so write a new one before removing their files.
@@ -61,6 +61,25 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
                 core.replaced.add(&replaced[index..], 0);
                 return removed;
             }
+        }
+    }
+    retry_unused_outputs(core).await
+}
+
+/// Deletes a segment that a compaction or a repair has written, but that has not become part of the log. If that fails,
+/// the next [`remove_replaced`] tries again, because the files may hold records that have to be erased.
+pub(crate) async fn remove_unused_output(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
+    remove_segment_files(core, id).await.inspect_err(|_| core.replaced.unused.borrow_mut().push(id))
+}
+
+async fn retry_unused_outputs(core: &Core) -> Result<(), StorageError> {
+    let unused = core.replaced.unused.take();
+    for (index, &id) in unused.iter().enumerate() {
+        // The next rewrite of the same segments uses the same name, and the files then belong to it.
+        let is_known = || core.partitions.find(id.partition).map_or(true, |handle| handle.borrow().knows_segment(id));
+        if let Err(error) = core.segments.remove_stray(id, is_known).await {
+            core.replaced.unused.borrow_mut().extend(&unused[index..]);
+            return Err(error);
         }
     }
     Ok(())
@@ -85,7 +104,7 @@ pub(crate) async fn remove_leaving(
 ///
 /// The deletion only becomes durable with the next segment sync, so a power cut may bring the files back, in which case
 /// the next start deletes them again (`cleanup/strays.rs`).
-pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
+async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
     settle(core, |direct| direct.location.segment(id.arrival) == id).await?;
     let deleted = match take_segment(core, id).await {
         Some(deleted) if keep_as_spare(core, id, &deleted).await => None,
@@ -127,17 +146,23 @@ fn wants_spares(core: &Core, id: PartitionId) -> bool {
         && core.lifecycle.is_running()
 }
 
-/// Unlinks the spares that are no longer needed, and queues their blocks to be freed in the background. Errors are
-/// ignored, because the next start deletes any leftovers.
+/// Unlinks the spares that are no longer needed, and queues their blocks to be freed in the background. Stops at a spare
+/// that cannot be unlinked, and leaves it to [`freer`] to try again.
 pub(crate) async fn remove_spares(core: &Core) {
-    while let Some(Spare { path, bytes, .. }) = core.segments.spares.take(|id| !wants_spares(core, id)) {
+    while let Some(spare) = core.segments.spares.take(|id| !wants_spares(core, id)) {
         let fs = core.shard.fs();
-        if let Ok(file) = fs.open(&path, OpenMode::ReadWrite).await
-            && fs.remove_file(&path).await.is_ok()
-        {
+        let opened = fs.open(&spare.path, OpenMode::ReadWrite).await;
+        if if_there(fs.remove_file(&spare.path).await).is_err() {
+            core.segments.spares.add(spare);
+            core.freeing.work.notify_all();
+            return;
+        }
+
+        // If we could not open the file, unlinking it has freed all of its blocks.
+        if let Ok(file) = opened {
             core.freeing.add(DeletedSegment {
                 file,
-                bytes,
+                bytes: spare.bytes,
                 open: None,
                 _descriptor_guard: core.freeing.track_descriptor(),
             });

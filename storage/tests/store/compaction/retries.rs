@@ -93,6 +93,11 @@ fn old_files_left(disk: &SimDisk, cleanup: Cleanup, failing_op: Option<u64>) -> 
         store.remove_replaced().await.expect("removed");
 
         let after = disk.read_dir(&directory).expect("listed");
+        let bases = store.segment_bases(PARTITION).expect("open");
+        for name in &after {
+            let is_in_log = bases.iter().any(|base| name.starts_with(&format!("{:016x}", base.0)));
+            assert!(is_in_log, "{name} is left after operation {failing_op:?} failed");
+        }
         Some(before.into_iter().filter(|name| after.contains(name)).collect::<BTreeSet<_>>())
     });
     let SimOutcome::Done(left) = outcome else { panic!("the cleanup did not end") };
