@@ -45,7 +45,7 @@
 //! | # | Entry | Decision |
 //! |---|---|---|
 //! | a | partition that the metadata does not know yet | as for a live one: old metadata must not destroy records |
-//! | b | of an assignment epoch that has ended: by the metadata, a drop in this journal, or a higher assignment epoch | skip |
+//! | b | of an assignment epoch that has ended: by the metadata, a drop in this journal, or a higher assignment epoch, which after a gap may be in another journal | skip |
 //! | c | commit below the partition's `replay_from` | skip: carried since |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
@@ -82,7 +82,7 @@ use crate::error::{IoContext, NEWER_FORMAT, StorageError, is_lost};
 use crate::format::witness::{self, SegmentDamage, Witness};
 use crate::recovery::consistency;
 use crate::recovery::replay::{Replay, ReplayedJournal};
-use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
+use crate::recovery::scan::{JournalScan, LossPolicy, read_checkpoint, scan_journal};
 use crate::space::reserve::remove_reserves_except;
 use crate::state::recovered::{
     AssignedIds, CommittedStart, CutReport, DamagedJournal, LostRecords, RecoveredPartition, RecoveryProgress,
@@ -145,15 +145,19 @@ pub async fn recover_with_policy(
     let mut salvaged_ends = Vec::new();
     let mut damaged_segments = Vec::new();
 
-    let journals = committed.iter().flat_map(|start| (0..start.shards).map(|index| (start.incarnation, index)));
-    for (incarnation, index) in journals {
+    let journals = committed.iter().flat_map(|start| (0..start.shards).map(|index| (*start, index)));
+    for (start, index) in journals {
+        let incarnation = start.incarnation;
         let directory = journal_dir(data_dir, incarnation, index);
         // The block collects the errors of one journal, because `SetAside` continues with the next one.
         let replaying = async {
             let scan = scan_journal(shard, &directory, incarnation, loss_policy, progress).await?;
             note_scan(&mut report, &scan, loss_policy);
-            let replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.drops())
+            let mut replay = Replay::new(shard, data_dir, config, &scan.checkpoint, live, assigned, &scan.drops())
                 .map_err(|error| StorageError::corrupt("checkpoint", &directory, 0, error))?;
+            if !scan.given_up.is_empty() {
+                skip_transferred(shard, data_dir, start, index, &mut replay).await?;
+            }
             let replayed = replay_commits(replay, &scan, loss_policy, progress, &mut report).await?;
             check_partitions(&replayed.partitions, &partitions, &directory)?;
             Ok::<_, StorageError>((scan, replayed))
@@ -196,6 +200,28 @@ pub async fn recover_with_policy(
 
     report.elapsed = shard.now() - started;
     Ok(RecoveryResult { partitions, sets, report })
+}
+
+/// Keeps the replay of a journal with gaps away from the partitions that its shard has transferred to another one. The
+/// gap may have held their drop, and replaying them would open or rewrite segments that the new shard has since changed
+/// or deleted. The new shard always has such a partition in its checkpoint (rule J16).
+async fn skip_transferred(
+    shard: &Shard,
+    data_dir: &Path,
+    start: CommittedStart,
+    index: u16,
+    replay: &mut Replay<'_>,
+) -> Result<(), StorageError> {
+    for other in (0..start.shards).filter(|other| *other != index) {
+        let directory = journal_dir(data_dir, start.incarnation, other);
+        match read_checkpoint(shard, &directory, start.incarnation).await {
+            Ok((checkpoint, _)) => replay.skip_transferred(&checkpoint),
+            // The scan of that journal reports this.
+            Err(error) if error.is_damage() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Describes a journal that has gaps, or returns `None` if it has none.

@@ -101,6 +101,15 @@ impl<'a> Replay<'a> {
         })
     }
 
+    /// Leaves out the partitions that another journal's checkpoint has in a later assignment epoch (row b). Call it
+    /// before the first commit.
+    pub(crate) fn skip_transferred(&mut self, other: &Checkpoint) {
+        for stored in &other.partitions {
+            self.assignment_epochs.raise(stored.partition, stored.assignment_epoch);
+        }
+        self.partitions.retain(|id, partition| partition.state.assignment_epoch >= self.assignment_epochs.of(*id));
+    }
+
     /// Notes that the commits from `sequence` up to the next one that is applied have been lost.
     pub(crate) fn note_gap(&mut self, sequence: u64) {
         self.last_gap = Some(sequence);

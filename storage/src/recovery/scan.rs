@@ -408,7 +408,7 @@ async fn repair_next(
 ///
 /// Fails if no slot is valid, or if one is intact but has an unsupported format version. An I/O error is fatal too,
 /// because it may be temporary, and the slot that we cannot read may be the newer one.
-async fn read_checkpoint(
+pub(super) async fn read_checkpoint(
     shard: &Shard,
     directory: &Path,
     incarnation: Incarnation,

@@ -5,13 +5,15 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_protocol::{Incarnation, Offset, PartitionId, ShardIndex, parse_header};
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_runtime::{ALIGN, Shard};
 use ouzel_storage::format::commit::{EntryKind, parse_commit};
 use ouzel_storage::{
-    AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, Store, recover, recover_with_policy, remove_old_journals,
+    AssignedIds, CommittedStart, LossPolicy, PartitionConfig, RecoveryProgress, Store, recover, recover_with_policy,
+    remove_old_journals,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -172,6 +174,57 @@ fn damage_to_the_journal_of_the_old_shard_is_not_a_loss_for_a_transferred_partit
         let disk = SimDisk::new(1);
         let outcome = run_sim(1, disk.clone(), |shard| scenario(shard, disk.clone(), old));
         assert!(matches!(outcome, SimOutcome::Done(())));
+    }
+}
+
+#[test]
+fn a_damaged_journal_of_the_old_shard_does_not_touch_the_segments_of_a_transferred_partition() {
+    const END: u64 = 40;
+
+    /// Transfers the partition, and lets the new shard delete all segments that the old one knew.
+    async fn transfer(shard: Shard, old: usize, is_closed: bool) {
+        let stores = start(&shard, &RefCell::new(Metadata { owner: old, ..Metadata::default() })).await;
+        let new = &stores[1 - old];
+        for batch in (0..END).map(|offset| batch(1, offset)) {
+            stores[old].apply(ID, &parse_header(&batch).expect("own batch"), &batch, None).await.expect("applied");
+        }
+        let released = stores[old].release(&[ID]).await.expect("released").remove(0);
+        new.adopt(vec![(released, partition_config())]).await.expect("adopted");
+        stores[old].forget(&[ID]).await.expect("forgotten");
+        new.advance_log_start(ID, Offset(END)).await.expect("raised");
+
+        // Give the witness time to record the drop.
+        shard.sleep(Duration::from_secs(60)).await;
+        if is_closed {
+            for store in stores {
+                store.close().await.expect("closed");
+            }
+        }
+    }
+
+    // After a crash, the old shard's checkpoint still has the partition. After a clean stop, only its entries do.
+    for (old, is_closed) in [(0, false), (1, false), (0, true), (1, true)] {
+        let disk = SimDisk::new(1);
+        assert!(matches!(run_sim(1, disk.clone(), |shard| transfer(shard, old, is_closed)), SimOutcome::Done(())));
+        let data = Path::new("/data");
+        zero_commit_with_drop(&disk, &data.join(format!("journals/0000000000000001-{old:04x}")));
+        let files = || disk.read_dir(&data.join("partitions/0000000000000000")).expect("listed");
+        let before = files();
+
+        let outcome = run_sim(2, disk.clone(), async |shard| {
+            let live = BTreeMap::from([(ID, PartitionConfig { is_repairable: false, ..partition_config() })]);
+            let assigned = AssignedIds { next: PartitionId(1) };
+            let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 2 });
+            let progress = RecoveryProgress::default();
+            recover_with_policy(&shard, data, &config(), committed, &live, assigned, LossPolicy::Accept, &progress)
+                .await
+        });
+        let SimOutcome::Done(found) = outcome else { panic!("the recovery did not end") };
+        let found = found.unwrap_or_else(|error| panic!("shard {old}, closed: {is_closed}: {error}"));
+        assert_eq!(found.report.given_up.len(), 1, "the damage is reported");
+        assert_eq!(found.report.lost, []);
+        assert_eq!(found.partitions[&ID].end_offset, Offset(END));
+        assert_eq!(files(), before, "shard {old}, closed: {is_closed}");
     }
 }
 

@@ -76,7 +76,7 @@ impl AssignmentEpochs {
     }
 
     /// Raises a partition's assignment epoch, but never lowers it.
-    fn raise(&mut self, id: PartitionId, assignment_epoch: AssignmentEpoch) {
+    pub(super) fn raise(&mut self, id: PartitionId, assignment_epoch: AssignmentEpoch) {
         if assignment_epoch > self.of(id) && !Mutation::DropIsReplayed.is_active() {
             self.last.insert(id, assignment_epoch);
         }
