@@ -224,7 +224,7 @@ fn as_json(addresses: &Addresses) -> Value {
     json!({ "kafka": kafka, "native": native, "admin": admin, "http": http, "shards": shards.len(), "peer": peer })
 }
 
-/// Adds a command that helps: one that examines the host, or one that starts without the damaged records.
+/// Adds what helps: a command that examines the host, one that starts without the damaged records, or another disk.
 fn with_next_step(error: ServeError, data_dir: &Path) -> anyhow::Error {
     let is_host = matches!(
         error,
@@ -243,6 +243,13 @@ fn with_next_step(error: ServeError, data_dir: &Path) -> anyhow::Error {
         let path = data_dir.display();
         anyhow!(
             "{error}; keep a copy of {path}, then `ouzel serve --data-dir {path} --accept-loss` starts without the damaged records and logs their offsets"
+        )
+    } else if let ServeError::Start(StartError::Storage(StorageError::Io { source, .. })) = &error
+        && rustix::io::Errno::from_io_error(source) == Some(rustix::io::Errno::IO)
+    {
+        anyhow!(
+            "{error}; the disk reported this error, so check `dmesg` and start again; if it persists, do not delete \
+             the file, but copy the disk to a healthy one with a tool such as ddrescue, or restore a backup"
         )
     } else {
         error.into()
@@ -270,6 +277,16 @@ fn watch_stdin() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_error_of_the_medium_blames_the_disk() {
+        for (errno, is_blamed) in [(rustix::io::Errno::IO, true), (rustix::io::Errno::ACCESS, false)] {
+            let source = std::io::Error::from(errno).into();
+            let error = StorageError::Io { stage: "read", path: "/d/checkpoint.0".into(), source };
+            let text = with_next_step(ServeError::Start(error.into()), Path::new("/d")).to_string();
+            assert_eq!(text.contains("copy the disk"), is_blamed, "{text}");
+        }
+    }
 
     #[test]
     fn a_recovery_gets_more_time_only_if_it_makes_progress() {
