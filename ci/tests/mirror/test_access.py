@@ -6,8 +6,9 @@ import pytest
 
 from harness import logins
 from harness.connections import DENY, PREFIXED, acl, log_in
-from harness.mirror_sides import SETTINGS, Mirror, Side
+from harness.mirror_sides import SETTINGS, Mirror, Side, eventually
 from harness.security.deployment import ADMIN, basic, output_of, password_of
+from harness.transactions.producer import Producer
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +67,7 @@ def test_the_source_can_neither_open_our_own_topics_nor_throttle_our_own_clients
     assert sorted(target.acls(), key=str) == sorted(expected, key=str)
     assert target.quotas() == {("user", "alice"): {RATE: 1_000_000}, ("user", "bob"): {RATE: 5_000_000}}
     text = mirror.problem_text("orders", "access")
-    assert "5 ACLs would apply to this cluster's own topics or groups" in text
+    assert "5 ACLs would apply to this cluster's own topics, groups or transactions" in text
     assert "1 ACL that the source does not have" in text
     assert "3 quotas could not be copied" in text
 
@@ -84,6 +85,56 @@ def test_a_promoted_topic_gets_no_more_acls_and_a_withheld_denial_withholds_ever
     mirror.expect_problem("orders", "access")
     assert "2 ACLs would apply" in mirror.problem_text("orders", "access")
     assert target.acls() == []
+
+
+def test_wildcards_ignore_internal_topics_but_no_acl_may_open_one_by_name(mirror):
+    source, target = mirror.source, mirror.target
+    source.commit("billing", "orders", 1)
+    copier = mirror.run()
+    mirror.expect_position("billing", "orders", 1)
+    copier.kill()
+    assert target.partitions("__consumer_offsets")
+    copied = [
+        acl("alice", "Write", "Topic", "*", permission=DENY),
+        acl("alice", "Read", "Topic", "_", PREFIXED, permission=DENY),
+        acl("alice", "Read", "Topic", "*"),
+    ]
+    withheld = [
+        acl("bob", "Read", "Topic", "__consumer_offsets"),
+        acl("bob", "Read", "Topic", "__transaction_state"),
+        acl("bob", "Read", "Topic", "__ouzel_schemas"),
+        acl("bob", "Read", "Topic", "__o", PREFIXED),
+    ]
+    grant(source, *copied, *withheld)
+
+    mirror.run("--access")
+
+    mirror.expect_problem("orders", "access")
+    assert sorted(target.acls(), key=str) == sorted(copied, key=str)
+
+
+def test_the_source_cannot_open_the_mirrors_of_another_source_our_transactions_or_a_new_group(
+    mirror, testbed, new_side
+):
+    source, target, other = mirror.source, mirror.target, new_side()
+    other.create(name="payroll")
+    other.write("payroll", "secret")
+    Mirror(testbed, other, target, target_flags=mirror.target_flags[2:]).copy("payroll")
+    Producer(target, 2, "payments").init()
+    target.join("salaries", "payroll")
+    copied = [acl("alice", "Read", "Topic", "orders"), acl("alice", "Write", "TransactionalId", "billing")]
+    withheld = [
+        acl("alice", "Read", "Topic", "payroll"),
+        acl("alice", "Write", "TransactionalId", "pay", PREFIXED),
+        acl("clerk", "Write", "TransactionalId", "payments", permission=DENY),
+        acl("alice", "Read", "Group", "salaries"),
+    ]
+    grant(source, *copied, *withheld)
+
+    mirror.run("--access")
+
+    assert eventually(True, lambda: copied[0] in target.acls())
+    assert sorted(target.acls(), key=str) == sorted(copied, key=str)
 
 
 def test_problems_that_name_groups_or_users_need_the_right_to_describe_the_cluster(mirror, deployment):

@@ -2,7 +2,7 @@
 //!
 //! The source is not trusted, so it must not be able to make anyone an administrator here, or to lock ours out. That is
 //! why we never remove or overwrite anything, and leave out ACLs on the cluster, ACLs that would open or lock this
-//! cluster's own topics and groups, and quotas that could apply to our built-in users.
+//! cluster's own topics, groups and transactional ids, and quotas that could apply to our built-in users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,15 @@ use ouzel_protocol::access::{
     ADMIN_USER, AclBinding, AclBindingFilter, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, TOKEN_USER,
     WILDCARD,
 };
-use ouzel_protocol::native::{MirrorPhase, MirrorProblem, MirrorProblemKind};
+use ouzel_protocol::native::{MirrorProblem, MirrorProblemKind};
 use ouzel_protocol::units::counted;
 use ouzel_toolkit::kafka::RunError;
 
 use crate::copier::Copier;
 use crate::error::MirrorError;
 use crate::groups::read_groups;
-use crate::selection::Selection;
+use crate::selection::{INTERNAL_PREFIX, INTERNAL_TOPICS, Selection, is_internal};
+use crate::topics::follows_source;
 
 /// The most ACLs that we accept from a source, which is as many as a cluster can store.
 const SOURCE_ACL_COUNT_MAX: usize = 40_000;
@@ -90,14 +91,18 @@ async fn copy_acls(mut wanted: BTreeSet<AclBinding>, copier: &Copier) -> Result<
     let present = our_acls(admin).await?;
     let missing = Vec::from_iter(wanted.difference(&present).cloned());
     let own = if missing.is_empty() { Vec::new() } else { own_resources(copier).await? };
-    let affects_own = |acl: &AclBinding| own.iter().any(|(kind, name)| acl.resource_type == *kind && acl.covers(name));
+    let affects_own = |acl: &AclBinding| {
+        opens_internal_topic(acl) || own.iter().any(|(kind, name)| acl.resource_type == *kind && acl.covers(name))
+    };
     let (withheld, missing): (Vec<_>, Vec<_>) = missing.into_iter().partition(affects_own);
     let (denials, allows): (Vec<_>, Vec<_>) = missing.into_iter().partition(|acl| acl.permission == Permission::Deny);
 
     let mut problems = Vec::new();
     if let Some(first) = withheld.first() {
         let count = counted(withheld.len(), "ACL");
-        problems.push(format!("{count} would apply to this cluster's own topics or groups, so add by hand: {first}"));
+        problems.push(format!(
+            "{count} would apply to this cluster's own topics, groups or transactions, so add by hand: {first}"
+        ));
     }
 
     // Without one of the denials, an allow could grant more here than it does at the source.
@@ -121,21 +126,39 @@ async fn copy_acls(mut wanted: BTreeSet<AclBinding>, copier: &Copier) -> Result<
     Ok(problems)
 }
 
-/// Returns the topics here that don't follow a source, and the groups that read them.
+/// Returns the topics here that don't follow this source, the groups that may read them, and all transactional ids,
+/// since those are never copied. Internal topics don't count, or else no wildcard could ever be copied.
 async fn own_resources(copier: &Copier) -> Result<Vec<(ResourceType, String)>, MirrorError> {
     let mut topics = BTreeSet::from_iter(copier.admin.list_topics().await?.into_iter().map(|(name, ..)| name));
-    for mirror in copier.admin.mirrors().await?.iter().filter(|mirror| mirror.state.phase != MirrorPhase::Promoted) {
+    topics.retain(|name| !is_internal(name));
+    for mirror in copier.admin.mirrors().await?.iter().filter(|mirror| follows_source(copier, mirror)) {
         topics.remove(&mirror.name);
     }
 
     let mut own = Vec::new();
     for (name, group) in read_groups(&copier.target, &Selection::default()).await? {
-        if !group.is_ok_and(|group| group.offsets.keys().all(|(topic, _)| !topics.contains(topic))) {
+        let is_own = match group {
+            // A group that has not committed yet could be reading any topic.
+            Ok(group) if group.offsets.is_empty() => !topics.is_empty(),
+            Ok(group) => group.offsets.keys().any(|(topic, _)| topics.contains(topic)),
+            Err(_) => true,
+        };
+        if is_own {
             own.push((ResourceType::Group, name));
         }
     }
     own.extend(topics.into_iter().map(|name| (ResourceType::Topic, name)));
+    own.extend(copier.admin.transactions().await?.into_iter().map(|one| (ResourceType::TransactionalId, one.id)));
     Ok(own)
+}
+
+/// Returns whether an ACL allows access to an internal topic by its name or a prefix. The topic need not exist yet.
+fn opens_internal_topic(acl: &AclBinding) -> bool {
+    let covers_one = INTERNAL_TOPICS.into_iter().chain([INTERNAL_PREFIX]).any(|name| acl.covers(name));
+    acl.resource_type == ResourceType::Topic
+        && acl.permission == Permission::Allow
+        && acl.name != WILDCARD
+        && (covers_one || is_internal(&acl.name))
 }
 
 /// Adds ACLs, and describes those that were rejected.

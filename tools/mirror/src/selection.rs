@@ -5,7 +5,8 @@ use ouzel_migration::matches;
 
 const SCOPE: &str = "Scope";
 /// The topics in which a cluster keeps its own state. The groups and transactions here have their own.
-const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub(crate) const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub(crate) const INTERNAL_PREFIX: &str = "__ouzel_";
 
 /// The topics, groups and settings that a command works on.
 #[derive(Clone, Debug, Default, Args)]
@@ -28,8 +29,9 @@ impl Selection {
     /// Returns whether the topic is selected.
     #[must_use]
     pub fn has_topic(&self, name: &str) -> bool {
-        let is_internal = INTERNAL_TOPICS.contains(&name) || name.starts_with("__ouzel_");
-        !is_internal && (self.topics.is_empty() || matches(&self.topics, name)) && !matches(&self.skipped_topics, name)
+        !is_internal(name)
+            && (self.topics.is_empty() || matches(&self.topics, name))
+            && !matches(&self.skipped_topics, name)
     }
 
     /// Returns the values of `--topic` that match none of these names.
@@ -45,4 +47,8 @@ impl Selection {
     pub(crate) fn has_setting(&self, name: &str) -> bool {
         !matches(&self.skipped_settings, name)
     }
+}
+
+pub(crate) fn is_internal(topic: &str) -> bool {
+    INTERNAL_TOPICS.contains(&topic) || topic.starts_with(INTERNAL_PREFIX)
 }
