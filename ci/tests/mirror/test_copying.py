@@ -122,6 +122,18 @@ def test_settings_follow_the_source_unless_they_are_skipped(mirror, source, targ
     assert eventually("172800000", lambda: target.setting("orders", "retention.ms")) == "172800000"
 
 
+@pytest.mark.slow
+def test_the_source_cannot_lower_our_durability(mirror, source, target):
+    source.create(config={"write.caching": "true", "ouzel.durability": "written"}, name="orders")
+    source.write("orders", "a")
+
+    mirror.run()
+
+    # A mirror gets its settings before its first record.
+    assert eventually({0: 1}, lambda: target.ends("orders")) == {0: 1}
+    assert target.setting("orders", "ouzel.durability") == "disk"
+
+
 def test_records_that_the_source_deleted_before_the_copy_are_reported_as_lost(mirror, source, target):
     for topic in ("orders", "trimmed"):
         source.create(name=topic)

@@ -1,9 +1,12 @@
 """What the copier does if the source's responses are wrong, or only some of its requests succeed."""
 
+import threading
+
 import pytest
 
+from harness import schemas
 from harness.mirror_proxy import SourceProxy
-from harness.mirror_sides import Mirror, eventually
+from harness.mirror_sides import WITHIN_S, Mirror, eventually
 from harness.transactions import errors
 
 
@@ -87,3 +90,63 @@ def test_groups_are_copied_again_after_a_watermark_that_the_source_never_reaches
     proxy.edits.clear()
 
     mirror.expect_position("billing", "orders", 1)
+
+
+@pytest.mark.slow
+def test_a_source_with_many_nodes_gets_a_limited_number_of_concurrent_requests(mirror, source, proxy):
+    def spread_over_nodes(metadata):
+        [node] = metadata["Brokers"]
+        metadata["Brokers"] += [node | {"NodeId": 100 + index} for index in range(40)]
+        for partitions in schemas.values(metadata, "Partitions"):
+            for partition in partitions:
+                partition["LeaderId"] = 100 + partition["PartitionIndex"] % 40
+
+    source.create(40, name="wide")
+    proxy.hooks["Metadata"] = spread_over_nodes
+    mirror.run()
+    assert eventually(True, lambda: mirror.status().get("wide", {}).get("synced_ms", 0) > 0)
+
+    for partition in range(40):
+        source.write("wide", "every node gets its turn", partition=partition)
+
+    mirror.expect_equal("wide")
+    assert proxy.in_flight_peak["Fetch"] <= 16
+
+
+@pytest.mark.slow
+def test_settings_that_arrive_after_a_promotion_are_not_applied(mirror, source, target, proxy):
+    is_held, is_promoted = threading.Event(), threading.Event()
+
+    def hold(_):
+        is_held.set()
+        is_promoted.wait(WITHIN_S)
+
+    mirror.copy("orders")
+    retention = target.setting("orders", "retention.ms")
+    source.configure("orders", "retention.ms", 3_600_000)
+    proxy.hooks["DescribeConfigs"] = hold
+    mirror.run()
+    assert is_held.wait(WITHIN_S)
+
+    mirror.promote("orders", "--accept-loss")
+    source.create(name="next-round")
+    is_promoted.set()
+
+    assert eventually(True, lambda: "next-round" in mirror.status())
+    assert target.setting("orders", "retention.ms") == retention
+
+
+@pytest.mark.slow
+def test_fetches_shrink_until_a_slow_link_delivers_them_in_five_seconds(mirror, source, proxy):
+    sizes = []
+    proxy.edits["Fetch"] = lambda partition: sizes.append(len(partition["Records"] or b""))
+    proxy.bytes_per_second = 32_000
+    source.write("orders", *["x" * 10_000] * 60)
+
+    mirror.run()
+
+    assert eventually(True, lambda: len(sizes) >= 2)
+    assert sizes[0] > 250_000
+    assert 0 < sizes[1] <= 5 * proxy.bytes_per_second
+    proxy.bytes_per_second = None
+    mirror.expect_equal("orders")

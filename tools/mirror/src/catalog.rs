@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use ouzel_client::Address;
 use ouzel_migration::error::worded;
 use ouzel_migration::side::offset;
@@ -15,7 +15,7 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{IsolationLevel, NodeId, Offset, OffsetSpec, PartitionIndex, TopicId, check_topic_name};
 use ouzel_toolkit::kafka::{RunError, node_id};
 
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, NODE_CONCURRENCY};
 use crate::error::MirrorError;
 use crate::selection::Selection;
 
@@ -97,7 +97,8 @@ impl Catalog {
             }
         }
 
-        let responses = join_all(by_leader.iter().map(|(node, places)| ask(cluster, *node, places, bound))).await;
+        let requests = stream::iter(&by_leader).map(|(node, places)| ask(cluster, *node, places, bound));
+        let responses: Vec<_> = requests.buffer_unordered(NODE_CONCURRENCY).collect().await;
         let results = responses.into_iter().flatten().flatten();
         results.filter_map(|(place, result)| Some((place, result.ok()?))).collect()
     }
@@ -127,7 +128,7 @@ pub(crate) async fn offset_of(
     found.ok_or_else(|| format!("{} does not list its offsets", cluster.name))
 }
 
-/// Asks one node about partitions that are sorted by their topic.
+/// Asks one node about partitions, which must be sorted. It ignores whatever the node says about any others.
 async fn ask(
     cluster: &Endpoint,
     node: NodeId,
@@ -155,13 +156,17 @@ async fn ask(
     };
     let response = cluster.lease().call(node, &request).await?;
 
-    let mut results = Vec::new();
+    let mut results = BTreeMap::new();
     for topic in &response.decode::<ListOffsetsResponse<'_>>()?.topics {
         for result in &topic.partitions {
+            let key = (topic.name, PartitionIndex(result.partition_index.cast_unsigned()));
+            let Ok(asked) = places.binary_search_by_key(&key, |(name, index)| (name.as_str(), *index)) else {
+                continue;
+            };
             let found = RunError::check(ApiKey::ListOffsets, result.error_code, None)
                 .and_then(|()| offset(result.offset).ok_or_else(|| response.bad("an offset is missing")));
-            results.push(((topic.name.to_owned(), PartitionIndex(result.partition_index.cast_unsigned())), found));
+            results.insert(&places[asked], found);
         }
     }
-    Ok(results)
+    Ok(results.into_iter().map(|(place, found)| (place.clone(), found)).collect())
 }

@@ -12,6 +12,8 @@ use crate::error::MirrorError;
 pub(crate) const CLIENT_ID: &str = "ouzel-mirror";
 /// How many partitions or groups are read concurrently.
 pub(crate) const CONCURRENCY: usize = 8;
+/// How many nodes are asked concurrently. The source chooses how many it has, and each may respond with 100 MiB.
+pub(crate) const NODE_CONCURRENCY: usize = 16;
 
 /// A cluster.
 #[derive(Debug)]

@@ -13,12 +13,13 @@ use ouzel_toolkit::kafka::Connection;
 use tokio::time::sleep;
 
 use crate::copier::Copier;
-use crate::endpoint::CONCURRENCY;
+use crate::endpoint::{CONCURRENCY, NODE_CONCURRENCY};
 use crate::partition::{MirrorPartition, Stage};
 use crate::proof::prove;
 use crate::transfer::{FetchLimits, Wanted, transfer};
 
-/// The concurrent fetches at all nodes together, unless there are more nodes. While one is imported, others are read.
+/// The lanes at all nodes together, unless there are more nodes. While one is imported, others are read. If there are
+/// more than [`NODE_CONCURRENCY`], they take turns.
 const LANE_COUNT: usize = 8;
 const NODE_LANE_COUNT_MAX: usize = 4;
 /// The size of all responses together, and of one, unless its first batch is larger.
@@ -43,6 +44,7 @@ type Lane = (NodeId, usize);
 struct LaneState {
     connection: Option<Connection>,
     response_bytes: usize,
+    finished_at: Instant,
 }
 
 /// A job that has ended.
@@ -113,10 +115,17 @@ impl Scheduler<'_> {
             }
         }
 
-        let lane_count = node_count * lanes_per_node;
+        let lane_count = (node_count * lanes_per_node).min(NODE_CONCURRENCY);
         let budget = self.bytes_per_second.map_or(usize::MAX, |rate| rate as usize).min(ALL_RESPONSES_BYTES);
+        let bytes = (budget / lane_count).clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX);
+        let turn_count = (self.busy_lanes.len() + waiting.len()).div_ceil(NODE_CONCURRENCY).max(1);
+        let limits = FetchLimits { bytes, wait: WAIT_MAX / turn_count as u32 };
+
+        let mut waiting = Vec::from_iter(waiting);
+        waiting.sort_by_key(|(lane, _)| self.idle_lanes.get(lane).map(|state| state.finished_at));
+        waiting.truncate(NODE_CONCURRENCY - self.busy_lanes.len());
         for (lane, wanted) in waiting {
-            self.start_transfer(lane, wanted, (budget / lane_count).clamp(RESPONSE_BYTES_MIN, RESPONSE_BYTES_MAX));
+            self.start_transfer(lane, wanted, limits);
         }
     }
 
@@ -139,21 +148,22 @@ impl Scheduler<'_> {
         }));
     }
 
-    fn start_transfer(&mut self, lane: Lane, mut wanted: Vec<Wanted>, bytes_max: usize) {
+    fn start_transfer(&mut self, lane: Lane, mut wanted: Vec<Wanted>, limits: FetchLimits) {
         // The source fills its response in the order of the request.
         wanted.sort_by_key(|(partition, _)| partition.served_at.get());
-        let wait = WAIT_MAX / wanted.len().div_ceil(FETCH_PARTITION_COUNT_MAX) as u32;
+        let wait = limits.wait / wanted.len().div_ceil(FETCH_PARTITION_COUNT_MAX) as u32;
         wanted.truncate(FETCH_PARTITION_COUNT_MAX);
         wanted.iter().for_each(|(partition, _)| partition.is_busy.set(true));
 
         let copier = self.copier;
-        let first = LaneState { connection: None, response_bytes: RESPONSE_BYTES_FIRST };
+        let first = LaneState { connection: None, response_bytes: RESPONSE_BYTES_FIRST, finished_at: Instant::now() };
         let mut state = Box::new(self.idle_lanes.remove(&lane).unwrap_or(first));
         self.busy_lanes.insert(lane);
         self.jobs.push(Box::pin(async move {
-            let (began, bytes) = (Instant::now(), state.response_bytes.min(bytes_max));
+            let (began, bytes) = (Instant::now(), state.response_bytes.min(limits.bytes));
             transfer(copier, lane.0, &mut state.connection, &wanted, FetchLimits { bytes, wait }).await;
             state.response_bytes = next_response_bytes(bytes, began.elapsed());
+            state.finished_at = Instant::now();
             wanted.iter().for_each(|(partition, _)| partition.is_busy.set(false));
             Finished::Transfer(lane, state)
         }));

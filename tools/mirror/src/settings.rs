@@ -1,6 +1,7 @@
 //! Gives the mirrors the effective settings of their sources, so that a standby behaves the same once it is promoted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use ouzel_client::TopicChange;
 use ouzel_migration::settings::{NOT_COMPARED, is_same, items};
@@ -12,20 +13,43 @@ use crate::copier::Copier;
 use crate::endpoint::Endpoint;
 use crate::error::MirrorError;
 use crate::reports;
+use crate::topics::follows_source;
 
 /// The settings that belong to a cluster rather than to its topics. The source must not choose our durability, our
-/// backups or what we keep in the bucket.
-const OWN_PREFIXES: [&str; 3] = ["ouzel.", "remote.", "local.retention."];
+/// backups or what we keep in the bucket. `write.caching` is another name for a lower `ouzel.durability`.
+const OWN_PREFIXES: [&str; 4] = ["ouzel.", "write.caching", "remote.", "local.retention."];
 const TOPICS_PER_REQUEST: usize = 100;
+/// How long we rely on a topic still being a mirror when we change its settings.
+const MIRRORS_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// The topics whose settings may be changed. The source decides how long a round takes, so without a recent look it
+/// could set the retention of a topic that has been promoted in the meantime.
+#[derive(Default)]
+struct CurrentMirrors {
+    names: BTreeSet<String>,
+    read_at: Option<Instant>,
+}
+
+impl CurrentMirrors {
+    async fn contains(&mut self, copier: &Copier, topic: &str) -> Result<bool, MirrorError> {
+        if self.read_at.is_none_or(|at| at.elapsed() >= MIRRORS_AGE_MAX) {
+            let mirrors = copier.admin.mirrors().await?.into_iter();
+            self.names = mirrors.filter(|mirror| follows_source(copier, mirror)).map(|mirror| mirror.name).collect();
+            self.read_at = Some(Instant::now());
+        }
+        Ok(self.names.contains(topic))
+    }
+}
 
 /// Copies the settings of these mirrors, and records which of them are compacted.
 pub(crate) async fn copy(copier: &Copier, names: &[String]) -> Result<(), MirrorError> {
+    let mut mirrors = CurrentMirrors::default();
     for names in names.chunks(TOPICS_PER_REQUEST) {
         let mut of_source = read(&copier.source, names).await?;
         let mut of_target = read(&copier.target, names).await?;
         for name in names {
             let problem = match (of_source.remove(name), of_target.remove(name)) {
-                (Some(Ok(source)), Some(Ok(target))) => copy_one(copier, name, &source, &target).await?,
+                (Some(Ok(source)), Some(Ok(target))) => copy_one(copier, &mut mirrors, name, &source, &target).await?,
                 (Some(Err(reason)), _) => Some(format!("cannot read its settings on the source: {reason}")),
                 (_, Some(Err(reason))) => Some(format!("cannot read its settings here: {reason}")),
                 _ => Some("a cluster does not list its settings".to_owned()),
@@ -51,6 +75,7 @@ pub(crate) fn is_compacted(settings: &Settings) -> bool {
 /// Changes the settings of one mirror that differ. Returns a description of those that cannot be copied.
 async fn copy_one(
     copier: &Copier,
+    mirrors: &mut CurrentMirrors,
     topic: &str,
     source: &Settings,
     target: &Settings,
@@ -74,10 +99,10 @@ async fn copy_one(
 
     // Some settings are only valid together, so they are first tried all at once.
     let mut problem = None;
-    if !changes.is_empty() && alter(copier, topic, changes.clone()).await?.is_err() {
+    if !changes.is_empty() && alter(copier, mirrors, topic, changes.clone()).await?.is_err() {
         for change in changes {
             let name = change.0.clone();
-            if let Err(reason) = alter(copier, topic, vec![change]).await? {
+            if let Err(reason) = alter(copier, mirrors, topic, vec![change]).await? {
                 problem = Some(format!("cannot copy {name}: {reason}; use --skip-setting to leave it out"));
             }
         }
@@ -103,12 +128,16 @@ async fn report_compaction(copier: &Copier, topic: &str) -> Result<(), MirrorErr
     reports::store_findings(copier, topic).await
 }
 
-/// Changes settings. The inner error is the broker's reason for refusing them.
+/// Changes settings, unless the topic is no longer a mirror. The inner error is the broker's reason for refusing them.
 async fn alter(
     copier: &Copier,
+    mirrors: &mut CurrentMirrors,
     topic: &str,
     configs: Vec<(String, Option<String>)>,
 ) -> Result<Result<(), String>, MirrorError> {
+    if !mirrors.contains(copier, topic).await? {
+        return Ok(Ok(()));
+    }
     match copier.admin.alter_topic(topic, TopicChange::default().configs(configs)).await {
         Err(error) if error.is_retriable() => Err(error.into()),
         result => Ok(result.map_err(|error| error.to_string())),
