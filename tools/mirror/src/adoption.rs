@@ -11,8 +11,8 @@ use ouzel_client::{Client, ClientConfig};
 use ouzel_migration::topics::Place;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::native::{
-    MirrorChange, MirrorDescription, MirrorGroupOutcome, MirrorGroupRequest, MirrorPhase, MirrorSource, MirrorState,
-    MirroredTopic,
+    MIRROR_TOPIC_COUNT_MAX, MirrorChange, MirrorDescription, MirrorGroupOutcome, MirrorGroupRequest, MirrorPhase,
+    MirrorSource, MirrorState, MirroredTopic,
 };
 
 use crate::catalog::{Bound, offset_of};
@@ -139,18 +139,20 @@ pub(crate) async fn finish(copier: &Copier) -> Result<(), MirrorError> {
         if !copier.selection.has_group(&group.group_id) {
             continue;
         }
-        let request = MirrorGroupRequest {
-            is_share_group: group.kind.eq_ignore_ascii_case("share"),
-            group: group.group_id,
-            takes_over: true,
-            topics: adopting.iter().map(without_offsets).collect(),
-        };
-        match copier.admin.mirror_group(&request).await {
-            // Another copier has finished one of these topics, so the next round tries the rest again.
-            Ok(MirrorGroupOutcome::Fenced) => return Ok(()),
-            Ok(_) => {}
-            Err(error) if error.is_retriable() || error.is_denied() => return Err(error.into()),
-            Err(error) => copier.warn(format!("group {} keeps its own offsets: {error}", request.group)),
+        for mirrors in adopting.chunks(MIRROR_TOPIC_COUNT_MAX) {
+            let request = MirrorGroupRequest {
+                is_share_group: group.kind.eq_ignore_ascii_case("share"),
+                group: group.group_id.clone(),
+                takes_over: true,
+                topics: mirrors.iter().map(without_offsets).collect(),
+            };
+            match copier.admin.mirror_group(&request).await {
+                // Another copier has finished one of these topics, so the next round tries the rest again.
+                Ok(MirrorGroupOutcome::Fenced) => return Ok(()),
+                Ok(_) => {}
+                Err(error) if error.is_retriable() || error.is_denied() => return Err(error.into()),
+                Err(error) => copier.warn(format!("group {} keeps its own offsets: {error}", request.group)),
+            }
         }
     }
 

@@ -15,10 +15,10 @@ use tokio::net::TcpListener;
 use tokio::time::{sleep, sleep_until};
 
 use crate::adoption::{Adoption, Outcome};
-use crate::catalog::Bound;
+use crate::catalog::{Bound, Catalog};
 use crate::copier::{Copier, Event, MirrorTopic, SchemaCopy, now_ms};
 use crate::error::MirrorError;
-use crate::groups::{GroupSnapshot, report_pause};
+use crate::groups::{GroupSnapshot, Omission, report_pause};
 use crate::history::Mismatch;
 use crate::proof::has_source_records;
 use crate::reports::{Reporter, Watermarks};
@@ -182,6 +182,7 @@ impl TopicRounds<'_> {
 
 async fn follow_groups(copier: &Copier) -> Infallible {
     let mut previous: Option<GroupSnapshot> = None;
+    let mut first_catalog = None;
     loop {
         let next = Instant::now() + ROUND;
         if !copier.has_partitions() {
@@ -189,7 +190,8 @@ async fn follow_groups(copier: &Copier) -> Infallible {
             continue;
         }
 
-        match copy_groups(copier, previous.take()).await {
+        let first_catalog = first_catalog.get_or_insert_with(|| copier.source_catalog());
+        match copy_groups(copier, first_catalog, previous.take()).await {
             Ok(snapshot) => {
                 previous = Mutation::MirrorRewindIgnored.is_active().then_some(snapshot);
                 sleep_until(next.into()).await;
@@ -204,7 +206,11 @@ async fn follow_groups(copier: &Copier) -> Infallible {
 }
 
 /// Copies all groups once. Only a mutation passes `previous`, to keep offsets from moving backwards.
-async fn copy_groups(copier: &Copier, previous: Option<GroupSnapshot>) -> Result<GroupSnapshot, MirrorError> {
+async fn copy_groups(
+    copier: &Copier,
+    first_catalog: &Catalog,
+    previous: Option<GroupSnapshot>,
+) -> Result<GroupSnapshot, MirrorError> {
     let mut snapshot = GroupSnapshot::take(copier).await?;
     for (name, earlier) in previous.into_iter().flat_map(|previous| previous.groups) {
         snapshot.groups.entry(name).and_modify(|group| group.keep_higher_offsets(earlier));
@@ -217,7 +223,17 @@ async fn copy_groups(copier: &Copier, previous: Option<GroupSnapshot>) -> Result
             if snapshot.is_outdated(copier).await {
                 return Ok(snapshot);
             }
+            snapshot.exempt_first_copies(copier, first_catalog);
+            if snapshot.is_covered(copier) {
+                break;
+            }
+
             snapshot.report_wait(copier);
+            // Groups may have appeared since the snapshot. A failure must not discard it, or the wait would start over.
+            let floors = async { GroupSnapshot::take(copier).await?.commit_floors(copier, |_| true).await };
+            if let Err(error) = floors.await {
+                copier.warn(format!("cannot copy the groups: {error}; trying again"));
+            }
         }
         sleep(COVERAGE_CHECK_PAUSE).await;
     }
@@ -226,6 +242,7 @@ async fn copy_groups(copier: &Copier, previous: Option<GroupSnapshot>) -> Result
     }
     let omissions = snapshot.commit(copier).await?;
     snapshot.report(copier, &omissions);
+    snapshot.commit_floors(copier, |name| omissions.get(name) == Some(&Omission::HeldBack)).await?;
     drop(omissions);
     Ok(snapshot)
 }

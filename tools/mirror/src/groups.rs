@@ -1,9 +1,13 @@
 //! Copies the committed offsets of the source's groups.
 //!
 //! A group must never be ahead of its input or its output. So we read its offsets first and the high watermarks second,
-//! and only commit the offsets once the mirrors have reached these watermarks.
+//! and only commit the offsets once the mirrors have reached these watermarks. Nothing tells us which topics a group
+//! writes to, so every group waits for every mirror, except for one that has stopped or is in its first copy.
+//!
+//! A group without an offset would skip its backlog after a failover, so while it waits it gets the log start.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -17,16 +21,17 @@ use ouzel_protocol::kafka::{
     OffsetFetchRequest, OffsetFetchResponse,
 };
 use ouzel_protocol::native::{
-    MirrorDescription, MirrorGroupOutcome, MirrorGroupRequest, MirrorPhase, MirrorProblemKind, MirroredTopic,
-    RestoredOffset,
+    MIRROR_TOPIC_COUNT_MAX, MirrorDescription, MirrorGroupOutcome, MirrorGroupRequest, MirrorPhase, MirrorProblemKind,
+    MirroredTopic, RestoredOffset,
 };
-use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_protocol::{Offset, PartitionIndex, check_topic_name};
 use ouzel_toolkit::kafka::RunError;
 
 use crate::catalog::{Bound, Catalog};
 use crate::copier::Copier;
 use crate::endpoint::{CONCURRENCY, Endpoint};
 use crate::error::MirrorError;
+use crate::partition::MirrorPartition;
 use crate::selection::Selection;
 use crate::topics;
 
@@ -47,6 +52,8 @@ pub(crate) struct GroupSnapshot {
     /// The groups whose offsets cannot be read, each with the reason.
     pub(crate) unreadable: Vec<String>,
     pub(crate) watermarks: BTreeMap<Place, Offset>,
+    /// The mirrors that only the groups which read them wait for.
+    first_copies: BTreeSet<String>,
     taken_at: Instant,
 }
 
@@ -64,7 +71,7 @@ pub(crate) enum Omission {
     /// The group already runs here, which is how consumers move before their producers.
     HasMembers,
     HasOwnOffsets,
-    /// It reads a partition that has stopped.
+    /// It reads a partition that has stopped, or is in its first copy.
     HeldBack,
     Fenced,
     Refused(String),
@@ -92,10 +99,10 @@ impl GroupSnapshot {
         }
 
         let watermarks = Catalog::read(source, &copier.selection).await?.offsets(source, Bound::HighWatermark).await;
-        Ok(GroupSnapshot { mirrors, groups, unreadable, watermarks, taken_at: Instant::now() })
+        Ok(GroupSnapshot { mirrors, groups, unreadable, watermarks, first_copies: [].into(), taken_at: Instant::now() })
     }
 
-    /// Returns whether every partition has reached its watermark, apart from those that never will.
+    /// Returns whether every partition has reached its watermark, apart from those that we don't wait for.
     pub(crate) fn is_covered(&self, copier: &Copier) -> bool {
         // A new topic may hold a group's output, so we wait until the copier has had the chance to find it.
         let knows_all_topics = copier.topics_seen_at.get().is_some_and(|seen_at| seen_at > self.taken_at);
@@ -103,11 +110,29 @@ impl GroupSnapshot {
         self.watermarks.iter().all(|(place, watermark)| match copier.partition(place) {
             Some(partition) => {
                 partition.has_reached(*watermark)
-                    || partition.is_stopped()
+                    || self.is_exempt(&partition)
                     || is_overdue && partition.is_at_stable_end.get()
             }
             None => knows_all_topics || copier.is_promoted(&place.0),
         })
+    }
+
+    /// Stops waiting for the old topics that are being added to a working standby, whose first copy can take days. The
+    /// groups were already ahead of such a topic while it had no mirror, and a failover warns that it is incomplete.
+    ///
+    /// A topic that is not in `first_catalog` was created while we were running, so we keep its writers behind it.
+    pub(crate) fn exempt_first_copies(&mut self, copier: &Copier, first_catalog: &Catalog) {
+        let topics = copier.topics.borrow();
+        let mirrors = topics.values().map(|topic| &topic.description);
+        let is_first_copy = |mirror: &&MirrorDescription| {
+            let listed = first_catalog.topics.get(&mirror.name);
+            mirror.report.synced_ms == 0
+                && mirror.state.adopted_promotion == 0
+                && listed.is_some_and(|listed| listed.topic_id == mirror.state.source.topic_id)
+        };
+        if mirrors.clone().any(|mirror| mirror.report.synced_ms > 0) {
+            self.first_copies = mirrors.filter(is_first_copy).map(|mirror| mirror.name.clone()).collect();
+        }
     }
 
     /// Returns whether the source has been truncated below a watermark, which the mirror may then never reach.
@@ -119,7 +144,8 @@ impl GroupSnapshot {
     /// Reports a partition that has kept the snapshot from being covered for a while.
     pub(crate) fn report_wait(&self, copier: &Copier) {
         let partitions = self.watermarks.iter().filter_map(|(place, end)| Some((copier.partition(place)?, *end)));
-        let mut behind = partitions.filter(|(partition, end)| !partition.has_reached(*end) && !partition.is_stopped());
+        let mut behind =
+            partitions.filter(|(partition, end)| !partition.has_reached(*end) && !self.is_exempt(partition));
         if let Some((partition, _)) = behind.next()
             && self.taken_at.elapsed() >= WAIT_REPORTED
         {
@@ -143,6 +169,7 @@ impl GroupSnapshot {
 
             // A request without offsets changes nothing, and tells whether the group's offsets are copies.
             let mut request = self.request(&name, &ours);
+            request.topics.truncate(MIRROR_TOPIC_COUNT_MAX);
             request.topics.iter_mut().for_each(|topic| topic.offsets.clear());
             if copier.admin.mirror_group(&request).await.is_ok_and(|outcome| outcome == MirrorGroupOutcome::Copied) {
                 deleted.push((name, place.clone()));
@@ -176,6 +203,38 @@ impl GroupSnapshot {
         Ok(omissions)
     }
 
+    /// Moves the offsets of waiting groups as far as is safe without their output: a missing or expired offset goes to
+    /// the log start, and a rewind is followed. After a failover, a group then repeats records but skips none.
+    pub(crate) async fn commit_floors(
+        &self,
+        copier: &Copier,
+        is_waiting: impl Fn(&str) -> bool,
+    ) -> Result<(), MirrorError> {
+        let waiting = Vec::from_iter(self.groups.iter().filter(|(name, _)| is_waiting(name)));
+        if waiting.is_empty() {
+            return Ok(());
+        }
+
+        let catalog = Rc::clone(&copier.target_catalog.borrow());
+        let starts = catalog.offsets(&copier.target, Bound::Start).await;
+        for (name, group) in waiting {
+            let ours = settled(group.read_copy(copier, name).await).map_err(|error| copier.target.failed(error))?;
+            let Ok(ours) = ours else { continue };
+
+            let mut floors = group.floors(&ours, &starts);
+            // A promotion that has fenced us may be making its final copy, which a floor must not replace. It never
+            // does that while the group has members at the source.
+            floors.offsets.retain(|(topic, _), _| group.has_members || self.mirrors[topic].state.group_epoch == 0);
+            // Any other refusal is reported when the group's real offsets are copied.
+            if let Err(error) = commit_group(&copier.admin, &self.request(name, &floors)).await
+                && error.is_retriable()
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
     /// Records the groups that were left out as a problem of each topic that they read.
     pub(crate) fn report(&self, copier: &Copier, omissions: &BTreeMap<&str, Omission>) {
         let mut by_topic = BTreeMap::<&str, Vec<String>>::new();
@@ -187,6 +246,10 @@ impl GroupSnapshot {
 
         for topic in self.mirrors.keys() {
             let mut texts = by_topic.remove(topic.as_str()).unwrap_or_default();
+            if self.first_copies.contains(topic) {
+                let text = "other groups don't wait for its first copy, so what they wrote to it may be missing";
+                texts.insert(0, text.to_owned());
+            }
             texts.extend(self.unreadable.iter().cloned());
             if texts.len() > NAMED_GROUP_COUNT_MAX {
                 let more = texts.split_off(NAMED_GROUP_COUNT_MAX).len();
@@ -194,6 +257,10 @@ impl GroupSnapshot {
             }
             copier.set_problem(topic, MirrorProblemKind::Group, (!texts.is_empty()).then(|| texts.join("; ")));
         }
+    }
+
+    fn is_exempt(&self, partition: &MirrorPartition) -> bool {
+        partition.is_stopped() || self.first_copies.contains(&partition.place.0)
     }
 
     fn request(&self, name: &str, group: &SourceGroup) -> MirrorGroupRequest {
@@ -215,9 +282,7 @@ impl GroupSnapshot {
 impl SourceGroup {
     /// Returns a partition in which the group's offset on this cluster is missing or lower than on the source.
     pub(crate) async fn first_behind(&self, copier: &Copier, name: &str) -> Result<Option<&Place>, MirrorError> {
-        let listing = Listing { has_members: false, is_share_group: self.is_share_group };
-        let ours = read_group(&mut copier.target.lease(), name, listing).await;
-        let ours = ours.map_err(|error| copier.target.failed(error))?.offsets;
+        let ours = self.read_copy(copier, name).await.map_err(|error| copier.target.failed(error))?.offsets;
         let mut theirs = self.offsets.iter();
         let behind = theirs.find(|(place, (offset, _))| ours.get(*place).is_none_or(|(own, _)| own < offset));
         Ok(behind.map(|(place, _)| place))
@@ -229,6 +294,27 @@ impl SourceGroup {
             self.offsets.entry(place).and_modify(|(now, _)| *now = offset.max(*now));
         }
     }
+
+    /// Reads the group with this one's name and kind on this cluster.
+    async fn read_copy(&self, copier: &Copier, name: &str) -> Result<SourceGroup, RunError> {
+        let listing = Listing { has_members: false, is_share_group: self.is_share_group };
+        read_group(&mut copier.target.lease(), name, listing).await
+    }
+
+    /// Returns the offsets that `ours` needs so that it is neither before the log start nor ahead of this group.
+    fn floors(&self, ours: &SourceGroup, starts: &BTreeMap<Place, Offset>) -> SourceGroup {
+        let mut offsets = BTreeMap::new();
+        for (place, (theirs, metadata)) in &self.offsets {
+            let Some(&start) = starts.get(place) else { continue };
+            let own = ours.offsets.get(place).map(|(offset, _)| *offset);
+            let floor = own.unwrap_or_default().max(start).min(*theirs);
+            if own != Some(floor) {
+                let metadata = if floor == *theirs { metadata.clone() } else { String::new() };
+                offsets.insert(place.clone(), (floor, metadata));
+            }
+        }
+        SourceGroup { offsets, ..*self }
+    }
 }
 
 impl Omission {
@@ -238,26 +324,39 @@ impl Omission {
             Self::HasOwnOffsets => {
                 format!("group {group} has committed its own offsets here, so it is no longer copied")
             }
-            Self::HeldBack => format!("group {group} is held back, because it reads a partition that has stopped"),
+            Self::HeldBack => format!("group {group} is held back, because it reads a stopped or unfinished mirror"),
             Self::Fenced => format!("group {group} reads a topic that somebody else is promoting"),
             Self::Refused(reason) => format!("cannot copy group {group}: {reason}"),
         }
     }
 }
 
-/// Commits a group's offsets. If it has its own offsets in some of the topics, the other topics are still copied.
+/// Commits a group's offsets, in as many requests as its topics need. Returns the first refusal, if there is one.
+///
+/// The broker stops at the first part of a request that it refuses, so we then send each topic by itself. That copies
+/// the topics in which the group has no offsets of its own, and renews the earlier copies in all others.
 async fn commit_group(admin: &Admin, request: &MirrorGroupRequest) -> Result<MirrorGroupOutcome, ClientError> {
-    let outcome = admin.mirror_group(request).await?;
-    if outcome == MirrorGroupOutcome::HasOwnOffsets && request.topics.len() > 1 {
-        for topic in &request.topics {
-            let group = request.group.clone();
-            let part = MirrorGroupRequest { group, topics: vec![topic.clone()], ..*request };
-            if admin.mirror_group(&part).await? == MirrorGroupOutcome::Fenced {
-                return Ok(MirrorGroupOutcome::Fenced);
+    let send = async |topics: &[MirroredTopic]| {
+        let part = MirrorGroupRequest { group: request.group.clone(), topics: topics.to_vec(), ..*request };
+        admin.mirror_group(&part).await
+    };
+
+    let mut refusal = None;
+    for topics in request.topics.chunks(MIRROR_TOPIC_COUNT_MAX) {
+        match send(topics).await? {
+            MirrorGroupOutcome::Copied => continue,
+            MirrorGroupOutcome::Fenced => return Ok(MirrorGroupOutcome::Fenced),
+            outcome => refusal = refusal.or(Some(outcome)),
+        }
+        if topics.len() > 1 {
+            for topic in topics.chunks(1) {
+                if send(topic).await? == MirrorGroupOutcome::Fenced {
+                    return Ok(MirrorGroupOutcome::Fenced);
+                }
             }
         }
     }
-    Ok(outcome)
+    Ok(refusal.unwrap_or(MirrorGroupOutcome::Copied))
 }
 
 /// Reports in every mirror that no group is being copied. `why` continues that sentence.
@@ -286,8 +385,11 @@ async fn read_group(side: &mut Side, name: &str, listing: Listing) -> Result<Sou
     let Listing { has_members, is_share_group } = listing;
     let mut group = SourceGroup { has_members, is_share_group, offsets: BTreeMap::new() };
     let mut add = |topic: &str, index: i32, on_wire, metadata: &str| {
-        let place = (topic.to_owned(), PartitionIndex(index.cast_unsigned()));
-        group.offsets.extend(offset(on_wire).map(|offset| (place, (offset, metadata.to_owned()))));
+        // Each offset gets a copy of the name, so a very long one would multiply the size of the response.
+        if let (Ok(_), Some(offset)) = (check_topic_name(topic), offset(on_wire)) {
+            let place = (topic.to_owned(), PartitionIndex(index.cast_unsigned()));
+            group.offsets.insert(place, (offset, metadata.to_owned()));
+        }
     };
 
     let coordinator = coordinator(side, name).await?;

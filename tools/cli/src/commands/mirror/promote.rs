@@ -92,8 +92,8 @@ fn show_plan(plan: &Plan, accepts_loss: bool, json: bool) {
                 || mirror.report.problems.iter().any(|one| one.kind == MirrorProblemKind::Group)
         };
         if plan.mirrors.iter().any(has_group_problem) {
-            let warning = "some groups may have no offsets here, and by default their consumers then skip every record \
-                           that is already in a topic; check them with `ouzel group describe` before you start them";
+            let warning = "some groups may start from the beginning of a topic, or have no offsets here and by default \
+                           skip its records; check them with `ouzel group describe` before you start them";
             warn(warning, json);
         }
     }
