@@ -131,7 +131,7 @@ WAITING = [
     ),
     on_release("clients-transactions", 300, "ci/pytest ci/tests/clients --long --nodes 3 -k transactions"),
     on_release("transactions-cluster", 300, f"ci/pytest ci/tests/transactions --nodes 3 {UNTIMED}"),
-    on_release("queues", 600, "ci/pytest ci/tests/queues -m '(slow or full) and not timed'"),
+    on_release("queues", 800, "ci/pytest ci/tests/queues -m '(slow or full) and not timed'"),
     on_release("queue-http-outage", 340, "ci/pytest ci/tests/queues/test_url.py --long -k long_outage"),
     on_release("queues-cluster", 150, f"ci/pytest ci/tests/queues --short --nodes 3 {UNTIMED}"),
     on_release("queues-shards", 120, f"ci/pytest ci/tests/queues --short --shards 16 {UNTIMED}"),

@@ -136,15 +136,41 @@ def test_a_command_does_not_inherit_the_secrets_of_its_worker(testbed):
     node.run("queue", "create", "mail")
     node.run("produce", "mail", lines="a\n")
 
+    own = {"SMTP_PASSWORD", "KAFKA_BROKERS", "AWS_SECRET_ACCESS_KEY"}
     login = {
         **deployment.login(ADMIN, deployment.admin_password),
         "OUZEL_TOKEN_FILE": deployment.token_file,
-        "SMTP_PASSWORD": "its own",
+        **dict.fromkeys(own, "its own"),
     }
     printed = node.run("queue", "work", "mail", "--count", 1, "--", "env", login=login)
     names = {line.partition("=")[0] for line in printed.splitlines()}
     assert {name for name in names if name.startswith("OUZEL_")} == {"OUZEL_ADMIN", "OUZEL_BOOTSTRAP", "OUZEL_CA_FILE"}
-    assert "SMTP_PASSWORD" in names
+    assert own <= names
+
+
+@pytest.mark.slow
+def test_a_command_inherits_no_descriptor(jobs):
+    jobs.run("create")
+    jobs.add("a")
+    words = jobs.words("work", "--count", 1, "--", "ls", "/dev/fd/")
+    script = 'exec "$@" 7< /dev/null 63< /dev/null'
+    printed = subprocess.check_output(["bash", "-c", script, "bash", *words], text=True, timeout=WITHIN_S)
+    # The last one is the directory that `ls` is reading.
+    assert printed.split() == ["0", "1", "2", "3"]
+
+
+@pytest.mark.slow
+def test_a_command_gets_its_whole_job_even_if_the_worker_is_killed(jobs):
+    jobs.run("create")
+    jobs.add("v" * 500_000)
+    worker = jobs.start("touch started; until [ -e go ]; do sleep 0.05; done; wc -c > size; touch done")
+    jobs.expect_files("started", 1)
+    worker.kill()
+    worker.wait(WITHIN_S)
+
+    (jobs.directory / "go").touch()
+    jobs.expect_files("done", 1)
+    assert int((jobs.directory / "size").read_text()) == 500_000
 
 
 def test_a_command_is_pointed_at_the_cluster_of_its_worker_and_not_at_the_active_profile(jobs):
@@ -590,3 +616,16 @@ def test_millions_of_headers_cost_neither_a_node_nor_a_command_much_memory(testb
     )
     errors, mib = peak_mib(jobs.words("work", "--count", 2, "--", "true"))
     assert "failed a job" in errors and mib < 200
+
+
+@pytest.mark.slow
+def test_a_job_with_millions_of_headers_does_not_stop_a_worker_that_prints(testbed):
+    broker = testbed.ouzel()
+    jobs = Commands(testbed, broker)
+    jobs.run("create", "--partitions", 1, "--backoff", "1h")
+    with wire.Client(broker.bootstrap) as connection:
+        connection.send(wire.produce_request(jobs.name, batch_of(record_with_headers(4_000_000), 1)))
+    jobs.add("honest")
+
+    done = jobs.run("work", "--count", 1)
+    assert done.stdout == "honest\n" and "failed a job" in done.stderr

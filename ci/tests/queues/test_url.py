@@ -139,6 +139,27 @@ def test_a_bad_job_becomes_a_dead_letter_even_if_all_other_jobs_were_sent_along_
     worker.expect_tally({("accepted", 1): 5, ("failed", 1): 1, ("failed", 2): 1})
 
 
+@pytest.mark.slow
+def test_a_long_run_of_refused_jobs_does_not_stop_the_queue(jobs, server):
+    jobs.run("create", "--partitions", 1, "--attempts", 2, "--backoff", 100)
+    jobs.add(*["bad"] * 120, "good")
+    server.respond = lambda value: 404 if value == "bad" else 200
+
+    worker = Worker(jobs, server.url)
+    worker.expect_tally({("accepted", 1): 1, ("failed", 1): 120, ("failed", 2): 120}, within_s=300)
+
+
+@pytest.mark.slow
+def test_a_producer_cannot_fake_an_outage_with_a_content_encoding(jobs, server):
+    jobs.run("create", "--partitions", 1, "--attempts", 2, "--backoff", 0)
+    jobs.add("good")
+    jobs.add(*["bad"] * 200, flags=["-H", "content-encoding=odd"])
+    server.respond = lambda _: 415 if "Content-Encoding" in server.requests[-1].headers else 200
+
+    worker = Worker(jobs, server.url)
+    worker.expect_tally({("accepted", 1): 1, ("failed", 1): 200, ("failed", 2): 200})
+
+
 def test_the_status_accepts_rejects_or_retries_a_job(jobs, server):
     jobs.run("create", "--backoff", 0, "--attempts", 2)
     jobs.add(200, 202, 422, 400, 500)

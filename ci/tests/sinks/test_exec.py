@@ -205,7 +205,7 @@ def test_the_command_inherits_no_secret_and_no_descriptor(testbed):
     login = {**deployment.login(ADMIN, deployment.admin_password), "OUZEL_TOKEN_FILE": deployment.token_file}
     consume = [testbed.binary, "consume", "orders", "-g", "g", "-e", "-b", node.native, "--exec", "env; ls /dev/fd/"]
     printed = subprocess.check_output(
-        ["sh", "-c", 'exec "$@" 7< "$OUZEL_TOKEN_FILE"', "sh", *consume],
+        ["bash", "-c", 'exec "$@" 7< "$OUZEL_TOKEN_FILE" 63<&7', "bash", *consume],
         env={**os.environ, **login, "PGPASSWORD": "its own"},
         text=True,
         timeout=WITHIN_S,

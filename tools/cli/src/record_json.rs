@@ -91,7 +91,19 @@ pub(crate) fn as_json(record: &ConsumedRecord) -> RecordObject<impl Headers<'_>>
     RecordObject { headers: headers_as_json(record), fields }
 }
 
-pub(crate) fn headers_as_json(record: &ConsumedRecord) -> JsonHeaders<impl Headers<'_>> {
+/// Returns the headers of a record as an array, unless that would be too long. The cost doesn't depend on their size.
+pub(crate) fn headers_as_short_json(record: &ConsumedRecord, bytes_max: usize) -> Option<Vec<u8>> {
+    let mut bytes = 0;
+    for header in &record.headers {
+        bytes += 1 + header.key.len() + header.value.as_ref().map_or(0, |value| value.len());
+        if bytes > bytes_max {
+            return None;
+        }
+    }
+    serde_json::to_vec(&headers_as_json(record)).ok().filter(|json| json.len() <= bytes_max)
+}
+
+fn headers_as_json(record: &ConsumedRecord) -> JsonHeaders<impl Headers<'_>> {
     JsonHeaders(record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())))
 }
 

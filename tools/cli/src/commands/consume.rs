@@ -38,6 +38,7 @@ use crate::output::{Output, warn};
 use crate::position::Position;
 use crate::refusal::is_broken_pipe;
 use crate::selection::Selection;
+use crate::user_command::Launcher;
 
 /// Number of records between two looks at the clock while records arrive without a pause.
 const LOOK_EVERY_RECORDS: u64 = 1024;
@@ -78,8 +79,8 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
             let renderer = &mut renderer;
             match (source, &args.exec) {
                 (Source::Member(member), Some(script)) => {
-                    let cluster = args.broker.target()?;
-                    Sink { args, script, cluster, member: *member, renderer, progress: &progress, json }.run().await
+                    let launcher = Launcher::new(args.broker.target()?)?;
+                    Sink { args, script, launcher, member: *member, renderer, progress: &progress, json }.run().await
                 }
                 (source, _) => Printer::new(args, renderer, &progress, json).run(source).await,
             }

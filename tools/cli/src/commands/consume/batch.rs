@@ -1,11 +1,8 @@
 //! The formatted records that `--exec` passes to one run of its command.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{Seek, Write};
 
 use ouzel_client::TopicPartition;
-use rustix::fs::{MemfdFlags, memfd_create};
 
 /// A batch of records. They are kept by partition, so that a rebalance can take some of them away.
 #[derive(Default)]
@@ -42,14 +39,8 @@ impl Batch {
         self.records == 0
     }
 
-    /// Returns a new file with all the records. Unlike a pipe, it cannot end early if we are killed. It has no name and
-    /// is kept in memory, so it leaves nothing behind and needs no writable directory.
-    pub(super) fn to_file(&self) -> std::io::Result<File> {
-        let mut file = File::from(memfd_create("ouzel-batch", MemfdFlags::CLOEXEC)?);
-        for part in self.parts.values() {
-            file.write_all(&part.text)?;
-        }
-        file.rewind()?;
-        Ok(file)
+    /// Returns the records of each partition.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &[u8]> {
+        self.parts.values().map(|part| part.text.as_slice())
     }
 }

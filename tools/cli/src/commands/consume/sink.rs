@@ -3,13 +3,10 @@
 //! The member only gives up partitions while it polls, and it doesn't poll while the command runs. So a rebalance
 //! either waits for the batch to be committed, or takes the partition's records out before the command has seen them.
 
-use std::os::unix::process::ExitStatusExt;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use ouzel_protocol::units::counted;
-use tokio::process::Child;
 use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -22,8 +19,7 @@ use super::waiting::{End, LOOK_EVERY, Progress};
 use crate::interrupt::Signals;
 use crate::output::warn;
 use crate::refusal::explained;
-use crate::target::Target;
-use crate::user_command;
+use crate::user_command::{Ending, Launcher, RunningCommand};
 
 /// The bounds of the pause before a retry, which doubles after each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
@@ -32,15 +28,12 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 const ATTEMPTS_MAX: u64 = 5;
 /// How long we wait for the coordinator to confirm the end, before we check for signals again.
 const END_CHECK_MAX: Duration = Duration::from_secs(5);
-/// Closes the descriptors that a shell may have passed to us, as in `--password-file /dev/fd/3 3< password`. The ones
-/// that we open ourselves are never inherited.
-const CLOSE_DESCRIPTORS: &str = "exec 3<&- 4<&- 5<&- 6<&- 7<&- 8<&- 9<&-;";
 
 /// A member of a group whose records go to a shell command.
 pub(super) struct Sink<'a> {
     pub(super) args: &'a ConsumeArgs,
     pub(super) script: &'a str,
-    pub(super) cluster: Target,
+    pub(super) launcher: Launcher,
     pub(super) member: Member<'a>,
     pub(super) renderer: &'a mut Renderer,
     pub(super) progress: &'a Progress,
@@ -53,7 +46,6 @@ type Stop = watch::Sender<bool>;
 impl Sink<'_> {
     /// Delivers batches until the end, and leaves the group.
     pub(super) async fn run(mut self) -> Result<End> {
-        user_command::hide_this_process()?;
         let mut signals = Signals::new()?;
         let stop = Stop::new(false);
 
@@ -154,14 +146,12 @@ impl Sink<'_> {
         let mut backoff = BACKOFF_MIN;
         let mut attempt = 1;
         loop {
-            let status = self.run_command(batch).await.context("cannot run the command of --exec")?;
-            let reason = match status.code() {
-                Some(0) => return Ok(()),
-                Some(code) => format!("exit code {code}"),
-                None => format!("killed by signal {}", status.signal().unwrap_or_default()),
-            };
+            let ending = self.run_command(batch).await.context("cannot run the command of --exec")?;
+            if ending == Ending::Exited(0) {
+                return Ok(());
+            }
 
-            let failure = format!("the command failed on a batch of {} ({reason})", counted(batch.records, "record"));
+            let failure = format!("the command failed on a batch of {} ({ending})", counted(batch.records, "record"));
             if self.args.stop().is_some() && attempt == ATTEMPTS_MAX {
                 bail!("{failure}; gave up after {attempt} attempts, and the next run will get these records again");
             }
@@ -177,20 +167,10 @@ impl Sink<'_> {
     }
 
     /// Runs the command once. Each attempt gets its own file, because an earlier one may have changed it.
-    async fn run_command(&self, batch: &Batch) -> std::io::Result<ExitStatus> {
-        let mut command = user_command::prepare("/bin/sh", &self.cluster);
-        command.arg("-c").arg(format!("{CLOSE_DESCRIPTORS} {}", self.script)).stdin(batch.to_file()?);
-        let mut running = RunningCommand(command.spawn()?);
-        running.0.wait().await
-    }
-}
-
-/// A command that is killed with its children if we stop waiting for it.
-struct RunningCommand(Child);
-
-impl Drop for RunningCommand {
-    fn drop(&mut self) {
-        user_command::kill(&self.0);
+    async fn run_command(&self, batch: &Batch) -> std::io::Result<Ending> {
+        let mut command = self.launcher.command("/bin/sh");
+        command.args(["-c", "--", self.script]);
+        RunningCommand::start(command, batch.texts())?.wait().await
     }
 }
 

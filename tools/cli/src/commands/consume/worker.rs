@@ -33,7 +33,15 @@ impl Worker {
     /// the first. Cancel-safe.
     pub(super) async fn poll(&mut self, left: u64) -> Result<ConsumedRecord, ClientError> {
         self.accept().await;
-        self.jobs = self.queue.poll(left.min(POLL_JOBS_MAX) as usize).await?;
+        self.jobs = loop {
+            match self.queue.poll(left.min(POLL_JOBS_MAX) as usize).await {
+                // The client has released that job, and one producer must not be able to stop every worker.
+                Err(error @ ClientError::DecodeLimit { .. }) => {
+                    print_warning(&format!("failed a job: {error}"), self.json);
+                }
+                polled => break polled?,
+            }
+        };
         self.polled = self.jobs.iter().map(|job| ConsumedRecord::clone(job)).collect();
         Ok(self.polled.pop_front().expect("a poll returns a job"))
     }

@@ -4,22 +4,23 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use ouzel_client::Job;
+use ouzel_client::{ConsumedHeader, Job};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::endpoint::{Endpoint, Reply};
-use super::outage::{JobId, OutageDetector, Outcome, PAUSE_MIN, Step, Tries};
+use super::outage::{JobId, OutageDetector, Outcome, PAUSE_MIN, Room, Step, Tries};
 use crate::output::{print_note, warn};
 
 /// How often a worker that is starting tries to connect.
 const CONNECT_EVERY: Duration = Duration::from_secs(1);
 const WARN_EVERY: Duration = Duration::from_secs(30);
+const FULL_WARNING: &str = "too many jobs in a row were refused, so no further ones are tried; if the server is up and \
+                            those jobs are to blame, make it respond to them with 422";
 
 /// The state that all deliveries of a worker share. They run on one task.
 pub(super) struct Deliveries {
     endpoint: Endpoint,
-    concurrency: usize,
     json: bool,
     detector: RefCell<OutageDetector>,
     /// Limits the requests in flight, because the worker may hold more jobs than that.
@@ -38,9 +39,8 @@ impl Deliveries {
     pub(super) fn new(endpoint: Endpoint, concurrency: usize, json: bool) -> Deliveries {
         Deliveries {
             endpoint,
-            concurrency,
             json,
-            detector: RefCell::new(OutageDetector::new(Instant::now())),
+            detector: RefCell::new(OutageDetector::new(concurrency, Instant::now())),
             requests: Semaphore::new(concurrency),
             succeeded: Notify::new(),
             held: Notify::new(),
@@ -66,13 +66,13 @@ impl Deliveries {
         Ok(())
     }
 
-    /// Waits until a worker that has `job_count` jobs may take another.
-    pub(super) async fn wait_for_room(&self, job_count: usize) {
+    /// Waits until a worker that has `job_count` jobs may take more, and returns how many.
+    pub(super) async fn wait_for_room(&self, job_count: usize) -> usize {
         loop {
-            let next_job_at = self.detector.borrow().next_job_at(job_count, self.concurrency);
-            match next_job_at {
-                Some(at) if at <= Instant::now() => return,
-                Some(at) => sleep_until(at.into()).await,
+            let room = self.detector.borrow().room(job_count);
+            match room {
+                Some(Room { at, job_count }) if at <= Instant::now() => return job_count,
+                Some(Room { at, .. }) => sleep_until(at.into()).await,
                 None => self.held.notified().await,
             }
         }
@@ -80,7 +80,8 @@ impl Deliveries {
 
     /// Sends a job until it has an outcome. Returns `None` if the worker stops before that.
     pub(super) async fn deliver(&self, job: &Job) -> Option<(Outcome, Reply)> {
-        let mut tries = Tries::new(JobId { partition: job.topic_partition(), offset: job.offset }, Instant::now());
+        let id = JobId { partition: job.topic_partition(), offset: job.offset };
+        let mut tries = Tries::new(id, bytes_of(job), Instant::now());
         let mut is_retry = false;
         loop {
             let permit = self.unless_stopping(self.requests.acquire()).await?;
@@ -144,6 +145,9 @@ impl Deliveries {
             _ => "",
         };
         warn(&format!("cannot deliver to {} ({reply}), and will keep trying{hint}", self.endpoint.name), self.json);
+        if self.detector.borrow().is_full() {
+            warn(FULL_WARNING, self.json);
+        }
     }
 
     fn note_recovery(&self) {
@@ -151,4 +155,12 @@ impl Deliveries {
             print_note(&format!("delivering to {} again", self.endpoint.name));
         }
     }
+}
+
+/// Returns the memory that a job takes. It can be far more than its producer has sent, because of compression.
+fn bytes_of(job: &Job) -> usize {
+    let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+    let fields = job.headers.iter().map(|header| header.key.len() + length(header.value.as_deref()));
+    let header_bytes = job.headers.len() * size_of::<ConsumedHeader>() + fields.sum::<usize>();
+    length(job.key.as_deref()) + length(job.value.as_deref()) + header_bytes
 }

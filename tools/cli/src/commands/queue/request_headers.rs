@@ -2,7 +2,7 @@
 //! are limited in size, and never choose the name of an HTTP header.
 
 use std::fs::File;
-use std::io::{Cursor, Read};
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -12,7 +12,7 @@ use reqwest::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING,
 };
 
-use crate::record_json::headers_as_json;
+use crate::record_json::headers_as_short_json;
 
 /// The longest encoded key or list of headers that is sent. Many servers refuse more than 8 KiB of headers in total.
 const VALUE_BYTES_MAX: usize = 2 * 1024;
@@ -24,10 +24,7 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns the headers that describe a job.
 pub(super) fn headers_of_job(queue: &str, job: &Job) -> HeaderMap {
-    // Writing to a slice fails once it is full, so the size of a job's headers cannot cost us any more than that.
-    let mut buffer = Cursor::new([0; VALUE_BYTES_MAX]);
-    let fits = serde_json::to_writer(&mut buffer, &headers_as_json(job)).is_ok();
-    let record_headers = fits.then(|| &buffer.get_ref()[..buffer.position() as usize]);
+    let record_headers = headers_as_short_json(job, VALUE_BYTES_MAX);
     // The timestamp tells two jobs apart if an offset is reused, as it is when the topic is deleted and recreated.
     let identity = format!("{queue}/{}/{}/{}/{}", job.topic, job.partition, job.offset, job.timestamp);
 
@@ -36,7 +33,7 @@ pub(super) fn headers_of_job(queue: &str, job: &Job) -> HeaderMap {
         (HeaderName::from_static("ouzel-queue"), Some(queue.as_bytes())),
         (HeaderName::from_static("ouzel-topic"), Some(job.topic.as_bytes())),
         (HeaderName::from_static("ouzel-key"), job.key.as_deref()),
-        (HeaderName::from_static("ouzel-headers"), record_headers),
+        (HeaderName::from_static("ouzel-headers"), record_headers.as_deref()),
     ];
     let mut headers: HeaderMap = texts.into_iter().filter_map(|(name, text)| Some((name, encoded(text?)?))).collect();
     headers.insert("ouzel-partition", job.partition.0.into());

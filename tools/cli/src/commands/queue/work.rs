@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::{Args, FromArgMatches};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -13,20 +13,18 @@ use ouzel_client::{ClientError, Job, Queue};
 use ouzel_protocol::units::counted;
 use serde_json::json;
 use tokio::signal::unix::SignalKind;
-use tokio::time::{Instant, interval, sleep_until};
+use tokio::time::{Instant, interval, sleep_until, timeout};
 
 use super::args::QueueWorkArgs;
 use super::delivery::Deliveries;
 use super::endpoint::Endpoint;
-use super::job_command::{Ending, JobCommand};
 use super::outage::Outcome;
-use super::topics_of;
+use super::{job_command, topics_of};
 use crate::commands::consume::{self, args::ConsumeArgs};
 use crate::connect::{BrokerArgs, block_on, connect, connect_to};
 use crate::interrupt::Signals;
 use crate::output::{print_json, print_note, until_stdout_is_closed, warn};
-use crate::target::Target;
-use crate::user_command;
+use crate::user_command::{Ending, Launcher, RunningCommand};
 
 /// The exit code with which a command rejects its job. It is `EX_DATAERR` in sysexits.h.
 const EXIT_REJECT: i32 = 65;
@@ -40,8 +38,7 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
         None if args.command.is_empty() => return print_jobs(args, broker, json),
         None => {
             // A supervisor restarts a worker that fails, and each start would otherwise take a job and hand it back.
-            JobCommand::check_program(args)?;
-            user_command::hide_this_process()?;
+            job_command::check_program(args)?;
             None
         }
     };
@@ -50,6 +47,7 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
     block_on(async {
         let cluster = broker.target()?;
         let client = connect_to(&cluster, None).await?;
+        let launcher = deliveries.is_none().then(|| Launcher::new(cluster)).transpose()?;
         let topics = topics_of(&client, &args.queue, &args.topics).await?;
         let join = async {
             if let Some(deliveries) = deliveries {
@@ -63,7 +61,7 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
             _ = signals.next() => return Ok(()),
         };
 
-        let mut worker = Worker { args, cluster, json, concurrency, deliveries, queue, unstarted: VecDeque::new() };
+        let mut worker = Worker { args, launcher, json, concurrency, deliveries, queue, unstarted: VecDeque::new() };
         let result = worker.run(signals).await;
         worker.queue.close().await;
         result
@@ -87,7 +85,8 @@ fn print_jobs(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Result<(
 
 struct Worker<'a> {
     args: &'a QueueWorkArgs,
-    cluster: Target,
+    /// `None` if the worker posts its jobs.
+    launcher: Option<Launcher>,
     json: bool,
     concurrency: usize,
     /// `None` if the worker runs commands.
@@ -100,7 +99,7 @@ struct Worker<'a> {
 
 /// The work on one job.
 enum Task<'a> {
-    Command(Box<JobCommand>),
+    Command(Box<RunningCommand>),
     Request(&'a Deliveries),
 }
 
@@ -189,15 +188,14 @@ impl<'a> Worker<'a> {
 
     /// Waits until there is room for another job, and then for that job. Cancel-safe.
     async fn next_job(&mut self, job_count: usize, left: u64) -> Result<Job, ClientError> {
-        let free_slots = self.concurrency.saturating_sub(job_count);
         let Some(deliveries) = self.deliveries else {
-            return if free_slots > 0 { self.queue.recv().await } else { std::future::pending().await };
+            return if job_count < self.concurrency { self.queue.recv().await } else { std::future::pending().await };
         };
 
-        deliveries.wait_for_room(job_count).await;
         if self.unstarted.is_empty() {
             // Fetches take turns with acknowledgements, which wait for a sync, so one job per fetch would be too slow.
-            self.unstarted = self.queue.poll(left.min(free_slots as u64) as usize).await?.into();
+            let room = deliveries.wait_for_room(job_count).await;
+            self.unstarted = self.queue.poll(left.min(room as u64) as usize).await?.into();
         }
         Ok(self.unstarted.pop_front().expect("a poll returns at least one job"))
     }
@@ -206,7 +204,8 @@ impl<'a> Worker<'a> {
         if let Some(deliveries) = self.deliveries {
             return Ok((job, Task::Request(deliveries)));
         }
-        match JobCommand::start(self.args, &self.cluster, &job, self.json) {
+        let launcher = self.launcher.as_ref().expect("a worker without a URL runs commands");
+        match job_command::start(self.args, launcher, &job, self.json) {
             Ok(command) => Ok((job, Task::Command(Box::new(command)))),
             Err(error) => {
                 self.unstarted.push_back(job);
@@ -220,13 +219,17 @@ impl<'a> Worker<'a> {
 async fn finish(job: Job, task: Task<'_>, args: &QueueWorkArgs, json: bool) -> Result<Option<Job>> {
     let report = match task {
         Task::Command(command) => {
-            let ending = command.wait(args.job_timeout.map(Duration::from_millis)).await?;
-            let outcome = match ending {
-                Ending::Exited(0) => Outcome::Accepted,
-                Ending::Exited(EXIT_REJECT) => Outcome::Rejected,
-                _ => Outcome::Failed,
+            let time_limit = args.job_timeout.map_or(Duration::MAX, Duration::from_millis);
+            let ending = timeout(time_limit, command.wait()).await.ok();
+            let ending = ending.transpose().context("cannot wait for the command")?;
+            let (outcome, code) = match ending {
+                Some(Ending::Exited(0)) => (Outcome::Accepted, Some(0)),
+                Some(Ending::Exited(EXIT_REJECT)) => (Outcome::Rejected, Some(EXIT_REJECT)),
+                Some(Ending::Exited(code)) => (Outcome::Failed, Some(code)),
+                Some(Ending::Signalled(_)) | None => (Outcome::Failed, None),
             };
-            Report { outcome, reason: ending.to_string(), code_name: "exit_code", code: ending.exit_code() }
+            let reason = ending.map_or_else(|| "killed after --job-timeout".to_owned(), |ending| ending.to_string());
+            Report { outcome, reason, code_name: "exit_code", code }
         }
         Task::Request(deliveries) => {
             let Some((outcome, reply)) = deliveries.deliver(&job).await else { return Ok(Some(job)) };
