@@ -3,9 +3,13 @@
 //! A letter is deleted once its job has been acknowledged, so the start of the dead-letter topic is the position of the
 //! redrive. A committed offset would not do, because it expires after a week, and the next redrive would then repeat
 //! every old job.
+//!
+//! Workers and producers can cause letters that we must not or cannot send back, and those must not hold up the others.
+//! Since only the start of a partition can be deleted, we *skip* such a letter by copying it to the end.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
 use ouzel_protocol::batch::BATCH_HEADER_BYTES;
 use ouzel_protocol::{Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex};
@@ -31,6 +35,7 @@ const STEP_COUNT_MAX: usize = 500;
 const MESSAGE_BYTES_DEFAULT: usize = 1024 * 1024;
 /// The most bytes of a letter's header that a reason quotes. Every partition may have a reason, and all are kept.
 const QUOTED_BYTES_MAX: usize = 255;
+const CANNOT_SKIP: &str = ", and skipping it needs permission to write to the dead-letter topic";
 
 /// The letters that were in a share group's dead-letter topic when [`Client::dead_letters`] was called.
 #[derive(Debug)]
@@ -45,6 +50,7 @@ pub struct DeadLetters {
     group: String,
     /// The offsets of the letters in each partition that has any.
     ranges: Vec<(PartitionIndex, Range<Offset>)>,
+    may_skip: bool,
     client: Client,
 }
 
@@ -56,11 +62,14 @@ pub struct Redrive {
     pub moved: u64,
     /// The number of letters that remain, not counting any that have arrived in the meantime.
     pub left: u64,
+    /// The number of remaining letters that cannot be moved, and that went to the end of the dead-letter topic so that
+    /// they don't hold up later ones.
+    pub skipped: u64,
     /// The letters at which the redrive had to stop, at most one per partition.
     pub stuck: Vec<StuckLetter>,
 }
 
-/// A letter that cannot be moved. It holds up the later letters in its partition until somebody deletes it.
+/// A letter that was neither moved nor skipped. A redrive leaves it as the first one in its partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StuckLetter {
@@ -93,6 +102,7 @@ impl DeadLetters {
             queue_topics,
             group: group.to_owned(),
             ranges,
+            may_skip: true,
             client: client.clone(),
         }))
     }
@@ -124,6 +134,14 @@ impl DeadLetters {
         self
     }
 
+    /// Makes a redrive stop at a letter that it would otherwise skip, so that it never writes to the dead-letter topic.
+    /// Use this if you act for someone who may not write there.
+    #[must_use]
+    pub fn without_skipping(mut self) -> Self {
+        self.may_skip = false;
+        self
+    }
+
     /// Returns the number of letters.
     #[must_use]
     pub fn count(&self) -> u64 {
@@ -133,6 +151,9 @@ impl DeadLetters {
     /// Moves up to `count_max` letters back to the queue, oldest first within each partition. Each job returns to its
     /// original partition as a new record, and its letter is then deleted. If a redrive fails, or two run concurrently,
     /// a job may be sent twice, but it is never lost.
+    ///
+    /// If a letter has no job for this queue but a later one does, it goes to the end of the dead-letter topic. Without
+    /// permission to write there, the redrive stops at that letter.
     ///
     /// # Errors
     /// Fails if you are not authorized, the dead-letter topic is compacted or not the [expected](Self::expect_topic)
@@ -173,16 +194,16 @@ impl DeadLetters {
         Err(ClientError::InvalidConfig { field: "dead-letter topic", problem })
     }
 
-    /// Creates producers whose batches fit into all topics of the queue.
+    /// Creates producers whose batches fit into all topics of the queue, and into the dead-letter topic.
     async fn producers(&self) -> Result<Producers, ClientError> {
         let admin = self.client.admin();
-        let mut limits = Vec::new();
-        for topic in &self.queue_topics {
+        let mut message_bytes_max = usize::MAX;
+        for topic in self.queue_topics.iter().chain([&self.topic]) {
             let configs = admin.describe_topic(topic).await?.configs;
             let limit = configs.iter().find(|(key, ..)| key == "max.message.bytes");
-            limits.extend(limit.and_then(|(_, value, _)| value.parse::<usize>().ok()));
+            let limit = limit.and_then(|(_, value, _)| value.parse::<usize>().ok());
+            message_bytes_max = message_bytes_max.min(limit.unwrap_or(MESSAGE_BYTES_DEFAULT));
         }
-        let message_bytes_max = limits.into_iter().min().unwrap_or(MESSAGE_BYTES_DEFAULT);
 
         let patience = admin.cluster().config.operation_timeout;
         let mut config = ProducerConfig::default().dialect(Dialect::Kafka2).delivery_timeout(patience);
@@ -197,17 +218,24 @@ impl DeadLetters {
     async fn run(&self, producers: Option<&Producers>, count_max: u64) -> Result<Redrive, ClientError> {
         let mut redrive = Redrive::default();
         for (partition, range) in &self.ranges {
-            let at = TopicPartition::new(&*self.topic, *partition);
-            let mut consumer = self.client.consumer(ConsumerConfig::default())?;
-            consumer.assign_offsets(&self.topic, &[(*partition, range.start)]).await?;
-            consumer.stop_at(&at, range.end)?;
-
-            let mut run =
-                PartitionRun { letters: self, at, consumer, producers, sent: Vec::new(), stuck: None, moved: 0 };
+            let mut run = PartitionRun {
+                letters: self,
+                partition: *partition,
+                end: range.end,
+                reader: Reader::open(self, *partition, range.clone()).await?,
+                lookahead: None,
+                next_job: None,
+                producers,
+                sent: Vec::new(),
+                stuck: None,
+                moved: 0,
+                skipped: 0,
+            };
             let ended = run.send_jobs(count_max - redrive.moved).await;
             run.delete_sent().await?;
             ended?;
             redrive.moved += run.moved;
+            redrive.skipped += run.skipped;
             redrive.stuck.extend(run.stuck);
         }
 
@@ -251,6 +279,13 @@ impl DeadLetters {
     }
 }
 
+/// Returns an exact copy of a letter, for the end of its partition.
+fn copy_of(letter: &ConsumedRecord) -> Record<'_> {
+    let copy = Record::to(&*letter.topic).partition(letter.partition).timestamp(letter.timestamp);
+    let copy = copy.key(letter.key.clone()).value(letter.value.clone());
+    letter.headers.iter().fold(copy, |copy, header| copy.header(header.key.clone(), header.value.clone()))
+}
+
 /// Returns as much of a header's value as a reason may quote.
 fn quoted(value: &str) -> &str {
     &value[..value.floor_char_boundary(QUOTED_BYTES_MAX)]
@@ -261,94 +296,167 @@ struct Producers {
     plain: Producer,
     /// For the jobs that only fit into their topic because their first producer had compressed them.
     compressing: Producer,
-    /// The smallest batch size limit among the queue's topics.
+    /// The smallest batch size limit among the topics that they write to.
     message_bytes_max: usize,
+}
+
+/// A consumer of some letters in one partition.
+struct Reader {
+    at: TopicPartition,
+    consumer: Consumer,
+    patience: Duration,
+}
+
+impl Reader {
+    async fn open(letters: &DeadLetters, partition: PartitionIndex, range: Range<Offset>) -> Result<Self, ClientError> {
+        let at = TopicPartition::new(&*letters.topic, partition);
+        let mut consumer = letters.client.consumer(ConsumerConfig::default())?;
+        consumer.assign_offsets(&letters.topic, &[(partition, range.start)]).await?;
+        consumer.stop_at(&at, range.end)?;
+        Ok(Reader { at, consumer, patience: letters.client.admin().cluster().config.operation_timeout })
+    }
+
+    async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        let received = timeout(self.patience, self.consumer.recv_before_stop()).await;
+        received.map_err(|_| ClientError::Partition {
+            topic: self.at.topic.to_string(),
+            partition: self.at.partition,
+            code: ErrorCode::RequestTimedOut,
+        })?
+    }
 }
 
 /// The redrive of one partition of the dead-letter topic.
 struct PartitionRun<'a> {
     letters: &'a DeadLetters,
-    at: TopicPartition,
-    consumer: Consumer,
+    partition: PartitionIndex,
+    end: Offset,
+    reader: Reader,
+    /// Finds out whether skipping a letter leads to a job.
+    lookahead: Option<Reader>,
+    /// The last letter with a job that `lookahead` has found.
+    next_job: Option<Offset>,
     /// `None` in a dry run.
     producers: Option<&'a Producers>,
-    /// The offsets of the letters that have not been deleted yet, with the deliveries of their jobs.
-    sent: Vec<(Offset, Delivery)>,
+    sent: Vec<SentLetter>,
     stuck: Option<StuckLetter>,
     moved: u64,
+    skipped: u64,
+}
+
+/// A letter that has not been deleted yet, and whose job or copy is on its way.
+struct SentLetter {
+    offset: Offset,
+    delivery: Delivery,
+    /// The reason why the letter is being skipped, if it is.
+    skip_reason: Option<String>,
 }
 
 impl PartitionRun<'_> {
     /// Sends the jobs of up to `count_max` letters. The last ones remain in `sent`.
     async fn send_jobs(&mut self, count_max: u64) -> Result<(), ClientError> {
-        while self.stuck.is_none() && self.moved + (self.sent.len() as u64) < count_max {
-            let letter = match self.next_letter().await {
+        let mut job_count = 0;
+        while self.stuck.is_none() && job_count < count_max {
+            let letter = match self.reader.next().await {
                 Ok(Some(letter)) => letter,
                 Ok(None) => break,
                 Err(error @ ClientError::DecodeLimit { offset, .. }) => return self.fail_at(offset, error),
                 Err(error) => return Err(error),
             };
-            let job = match self.letters.job_of(&letter) {
-                Ok(job) => job,
-                Err(reason) => {
-                    self.stop_at(letter.offset, reason);
-                    break;
-                }
-            };
-            let Some(producers) = self.producers else {
-                self.moved += 1;
-                continue;
-            };
 
-            // A large job is a step of its own. Its topic may reject it, and every retry would then repeat the others.
-            let is_large = job.bytes() >= producers.message_bytes_max / 4;
-            if is_large {
-                self.delete_sent().await?;
-                if self.stuck.is_some() {
-                    break;
+            match self.letters.job_of(&letter) {
+                Ok(job) => {
+                    job_count += 1;
+                    self.send(letter.offset, job, None).await?;
                 }
-            }
-
-            let fits = job.bytes() + BATCH_HEADER_BYTES <= producers.message_bytes_max;
-            let producer = if fits { &producers.plain } else { &producers.compressing };
-            match producer.enqueue(job).await {
-                Ok(delivery) => self.sent.push((letter.offset, delivery)),
-                Err(error) => return self.fail_at(letter.offset, error),
-            }
-            if is_large || self.sent.len() == STEP_COUNT_MAX {
-                self.delete_sent().await?;
+                Err(reason) if !self.has_job_after(letter.offset).await? => self.stop_at(letter.offset, reason),
+                Err(reason) if !self.letters.may_skip => self.stop_at(letter.offset, reason + CANNOT_SKIP),
+                Err(reason) => self.send(letter.offset, copy_of(&letter), Some(reason)).await?,
             }
         }
         Ok(())
     }
 
-    async fn next_letter(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
-        let patience = self.letters.client.admin().cluster().config.operation_timeout;
-        let received = timeout(patience, self.consumer.recv_before_stop()).await;
-        received.map_err(|_| ClientError::Partition {
-            topic: self.letters.topic.clone(),
-            partition: self.at.partition,
-            code: ErrorCode::RequestTimedOut,
-        })?
+    /// Returns whether a later letter has a job for the queue. Otherwise skipping would only shuffle the letters.
+    async fn has_job_after(&mut self, offset: Offset) -> Result<bool, ClientError> {
+        let lookahead = match &mut self.lookahead {
+            Some(lookahead) => lookahead,
+            unopened => unopened.insert(Reader::open(self.letters, self.partition, offset..self.end).await?),
+        };
+        while self.next_job.is_none_or(|next_job| next_job < offset) {
+            match lookahead.next().await {
+                Ok(Some(letter)) if self.letters.job_of(&letter).is_ok() => self.next_job = Some(letter.offset),
+                Ok(Some(_)) => {}
+                Ok(None) | Err(ClientError::DecodeLimit { .. }) => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
     }
 
-    /// Waits for the jobs that were sent, and deletes their letters up to the first job that failed.
+    /// Sends the job of the letter at `offset`, or its copy if there is a reason to skip it.
+    async fn send(
+        &mut self,
+        offset: Offset,
+        record: Record<'_>,
+        skip_reason: Option<String>,
+    ) -> Result<(), ClientError> {
+        let Some(producers) = self.producers else {
+            self.count(skip_reason.is_some());
+            return Ok(());
+        };
+
+        // A large record or the first copy may be rejected. It is a step of its own, because every retry would
+        // otherwise repeat the jobs that follow it.
+        let is_first_copy = skip_reason.is_some() && self.skipped == 0;
+        let goes_alone = is_first_copy || record.bytes() >= producers.message_bytes_max / 4;
+        if goes_alone {
+            self.delete_sent().await?;
+            if self.stuck.is_some() {
+                return Ok(());
+            }
+        }
+
+        let fits = record.bytes() + BATCH_HEADER_BYTES <= producers.message_bytes_max;
+        let producer = if fits { &producers.plain } else { &producers.compressing };
+        match producer.enqueue(record).await {
+            Ok(delivery) => self.sent.push(SentLetter { offset, delivery, skip_reason }),
+            Err(error) => return self.fail_at(offset, error),
+        }
+        if goes_alone || self.sent.len() == STEP_COUNT_MAX {
+            self.delete_sent().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the records that were sent, and deletes their letters up to the first one that failed.
     async fn delete_sent(&mut self) -> Result<(), ClientError> {
         let mut end = None;
         let mut result = Ok(());
-        for (offset, delivery) in std::mem::take(&mut self.sent) {
+        for SentLetter { offset, delivery, skip_reason } in std::mem::take(&mut self.sent) {
             if let Err(error) = delivery.await {
-                result = self.fail_at(offset, error);
+                match skip_reason {
+                    Some(reason) if error.is_denied() => self.stop_at(offset, reason + CANNOT_SKIP),
+                    _ => result = self.fail_at(offset, error),
+                }
                 break;
             }
             end = Some(offset.next());
-            self.moved += 1;
+            self.count(skip_reason.is_some());
         }
 
         if let Some(end) = end {
-            self.letters.client.admin().delete_records(&self.at.topic, &[(self.at.partition, end)]).await?;
+            self.letters.client.admin().delete_records(&self.letters.topic, &[(self.partition, end)]).await?;
         }
         result
+    }
+
+    fn count(&mut self, is_skipped: bool) {
+        if is_skipped {
+            self.skipped += 1;
+        } else {
+            self.moved += 1;
+        }
     }
 
     /// Marks a letter as stuck if its job caused the error, and otherwise returns the error.
@@ -363,6 +471,6 @@ impl PartitionRun<'_> {
     }
 
     fn stop_at(&mut self, offset: Offset, reason: String) {
-        self.stuck = Some(StuckLetter { partition: self.at.partition, offset, reason });
+        self.stuck = Some(StuckLetter { partition: self.partition, offset, reason });
     }
 }

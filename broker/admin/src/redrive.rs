@@ -18,6 +18,7 @@ use crate::limits::ADMIN_TASK_MS_MAX;
 
 /// The most letters that one request moves, so that it finishes within its time limit.
 const LETTER_COUNT_MAX: u64 = 1_000;
+const TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 
 pub(super) async fn run(
     State(admin): State<Arc<Admin>>,
@@ -32,16 +33,26 @@ pub(super) async fn run(
 
     let remote = RemoteClient::new(&admin, ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let subject = format!("the dead letters of group {group}");
-    let Some(letters) = remote.look(&subject, |remote| remote.dead_letters(&group)).await? else {
-        let why = "set errors.deadletterqueue.topic.name in its settings";
-        return Err(HttpError::of(StatusCode::BAD_REQUEST, format!("group {group} has no dead-letter topic"), why));
+    let name = &group;
+    let settings = remote.look(&subject, |remote| async move { remote.admin().group_settings(name).await }).await?;
+    let setting = settings.into_iter().find(|setting| setting.key == TOPIC_SETTING && !setting.value.is_empty());
+    let no_topic = || {
+        let what = format!("group {group} has no dead-letter topic");
+        HttpError::of(StatusCode::BAD_REQUEST, what, format!("set {TOPIC_SETTING} in its settings"))
     };
+    let topic = setting.ok_or_else(no_topic)?.value;
 
-    let topic = letters.topic.clone();
+    // Our client is a superuser, so its errors would tell the caller about a topic that they may not see.
     authorizer.check(Operation::Read, Resource::topic(&topic))?;
     authorizer.check(Operation::Delete, Resource::topic(&topic))?;
+    let letters = remote.look(&subject, |remote| remote.dead_letters(&group)).await?;
+    // The setting may have changed since the checks.
+    let letters = letters.filter(|letters| letters.topic == topic).ok_or_else(no_topic)?;
 
     let mut letters = letters.to_topics(topics);
+    if !authorizer.allows(Operation::Write, Resource::topic(&topic)) {
+        letters = letters.without_skipping();
+    }
     if let Some(named) = dead_letter_topic {
         letters = letters.expect_topic(named);
     }

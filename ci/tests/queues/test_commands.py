@@ -302,26 +302,46 @@ def test_a_replayed_job_has_its_partition_and_headers_and_a_new_timestamp(jobs, 
     assert again["timestamp"] > letter["timestamp"]
 
 
+def add_letter(jobs, value, **changed):
+    headers = {"topic": jobs.name, "group": jobs.name, "partition": "0"} | changed
+    flags = [f"-H__dlq.errors.{name}={value}" for name, value in headers.items()]
+    jobs.node.run("produce", jobs.letters, *flags, lines=f"{value}\n")
+
+
 @pytest.mark.parametrize(
     ("changed", "reason"),
     [
         ({"group": "other"}, "belongs to group other"),
         ({"topic": "other"}, "not among the topics"),
-        ({"partition": "77"}, "no partition 77"),
         ({"partition": "x"}, "not a dead letter"),
     ],
 )
-def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, changed, reason):
+def test_a_redrive_skips_and_keeps_the_letters_that_have_no_job_for_its_queue(jobs, changed, reason):
     jobs.run("create")
     jobs.kill("before")
-    headers = {"topic": jobs.name, "group": jobs.name, "partition": "0"} | changed
-    jobs.node.run(
-        "produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n"
-    )
+    add_letter(jobs, "odd-1\nodd-2\nodd-3", **changed)
+    jobs.kill("after")
+    odd = jobs.records(jobs.letters)[1:4]
+
+    for flags in ["--dry-run"], []:
+        assert jobs.json("redrive", *flags).items() >= {"moved": 2, "skipped": 3, "left": 3, "stuck": []}.items()
+    assert sorted(jobs.take(2)) == ["after", "before"]
+    kept = [letter | {"offset": letter["offset"] + 4} for letter in odd]
+    assert jobs.records(jobs.letters) == kept
+
+    # With no job after them, there is no reason to skip them again.
+    assert reason in jobs.run("redrive", status=1).stderr
+    assert jobs.records(jobs.letters) == kept
+
+
+def test_a_redrive_stops_at_a_job_that_its_topic_rejects_and_keeps_the_letter(jobs):
+    jobs.run("create")
+    jobs.kill("before")
+    add_letter(jobs, "odd", partition="77")
     jobs.kill("after")
 
     error = jobs.run("redrive", status=1).stderr
-    assert reason in error
+    assert "no partition 77" in error
     assert [letter["value"] for letter in jobs.records(jobs.letters)] == ["odd", "after"]
 
     jobs.node.run(*error.split("`")[-2].split()[1:])
@@ -486,6 +506,44 @@ def test_a_redrive_over_http_needs_every_permission_and_the_page_of_the_console(
     assert node.run("queue", "work", "mail", "--count", 3).split() == list("abc")
     assert post("exact", real | {"topics": ["payments"]}) == 403
     assert "from topic dlq.mail to topic mail" in node.logged()
+
+
+@pytest.mark.slow
+def test_a_redrive_neither_looks_at_the_dead_letter_topic_nor_writes_to_it_without_permission(testbed):
+    def post(user, group="mail"):
+        headers = {**CHANGE_HEADERS, **basic(user, password_of(user))}
+        status, text, _ = node.http("POST", f"/api/v1/groups/{group}/redrive", headers, '{"dry_run": false}')
+        return json.loads(text) if status == 200 else status
+
+    def values(topic):
+        return node.run("consume", topic, "-e").split()
+
+    deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
+    node = deployment.node(shards=1)
+    node.run("queue", "create", "mail")
+    node.run("group", "alter", "gone", "-c", f"{DEAD_LETTERS}=dlq.gone")
+    for topic, value in ("other", "odd"), ("mail", "job"):
+        headers = {"topic": topic, "group": "mail", "partition": 0}
+        flags = [f"-H__dlq.errors.{name}={text}" for name, text in headers.items()]
+        node.run("produce", "dlq.mail", *flags, lines=f"{value}\n")
+
+    admin = log_in(node)
+    admin.add_users("outsider", "operator")
+    admin.grant(
+        *(acl(user, "All", "Group", "*") for user in ("outsider", "operator")),
+        *(acl("operator", operation, "Topic", "dlq.mail") for operation in ("Read", "Delete")),
+        acl("operator", "Write", "Topic", "mail"),
+    )
+    assert [post("outsider"), post("outsider", "gone")] == [403, 403]
+
+    assert "needs permission to write" in post("operator")["stuck"][0]["reason"]
+    with pytest.raises(RuntimeError, match="needs permission to write"):
+        node.run("queue", "redrive", "mail", login=deployment.login("operator"))
+    assert (values("mail"), values("dlq.mail")) == ([], ["odd", "job"])
+
+    admin.grant(acl("operator", "Write", "Topic", "dlq.mail"))
+    assert post("operator").items() >= {"moved": 1, "left": 1, "stuck": []}.items()
+    assert (values("mail"), values("dlq.mail")) == (["job"], ["odd"])
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])

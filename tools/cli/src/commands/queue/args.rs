@@ -85,8 +85,8 @@ pub(crate) enum QueueCommand {
     /// Move dead letters back to the queue
     ///
     /// Each job returns to the end of its partition with a fresh set of attempts, and its letter is then deleted from
-    /// the dead-letter topic. An interrupted redrive may send some jobs twice, but never loses one. Exits with 1 if it
-    /// stops at a letter that cannot be moved.
+    /// the dead-letter topic. An interrupted redrive may send some jobs twice, but never loses one. Letters without a
+    /// job for this queue go to the end of that topic if they are in the way. Exits with 1 if it stops at a letter.
     #[command(after_help = "Examples:\n  \
                             ouzel queue redrive mail --dry-run\n  \
                             ouzel queue redrive mail --count 10\n  \

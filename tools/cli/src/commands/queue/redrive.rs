@@ -29,7 +29,8 @@ pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) ->
 
     let count_max = args.count.unwrap_or(u64::MAX);
     let result = if args.dry_run { letters.dry_run(count_max).await } else { letters.redrive(count_max).await };
-    let Redrive { moved, left, stuck, .. } = result.with_context(|| format!("cannot move the letters in {topic}"))?;
+    let Redrive { moved, left, skipped, stuck, .. } =
+        result.with_context(|| format!("cannot move the letters in {topic}"))?;
 
     if json {
         let stuck = stuck.iter().map(
@@ -42,12 +43,20 @@ pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) ->
             "dry_run": args.dry_run,
             "moved": moved,
             "left": left,
+            "skipped": skipped,
             "stuck": Vec::from_iter(stuck),
         }))?;
     } else {
         let verb = if args.dry_run { "would move" } else { "moved" };
         let letters = counted(moved, "dead letter");
         print_line(&format!("{verb} {letters} from {topic} to topic {}, leaving {left}", topics.join(" or ")))?;
+        if skipped > 0 {
+            let verb = if args.dry_run { "would skip" } else { "skipped" };
+            let letters = counted(skipped, "letter");
+            print_line(&format!(
+                "{verb} {letters} without a job for this queue; see `ouzel consume {topic} -e --json`"
+            ))?;
+        }
     }
 
     let Some(StuckLetter { partition, offset, reason, .. }) = stuck.first() else { return Ok(()) };
