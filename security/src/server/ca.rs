@@ -49,7 +49,34 @@ pub fn token_client_config(keyring: &Keyring) -> Arc<rustls::ClientConfig> {
 /// # Errors
 /// A name is not ASCII.
 pub fn issue(ca: &CaKey, names: &[String], now: SystemTime) -> Result<CertifiedKey, SecurityError> {
-    let failed = |error: rcgen::Error| SecurityError::Issue(error.to_string());
+    issue_by(&Issuer::new(params(ca), key(ca)), names, now)
+}
+
+/// Issues a certificate for [`NODE_NAME`] that a client with any one of the tokens accepts. The nodes get a new token
+/// file one after the other, and those that have dropped the old token must still reach the others as clients.
+///
+/// Its issuer is an intermediate CA that each token has signed. We discard that CA's key, so unlike a cross-signed old
+/// CA, it is of no use to a thief of the old token. It exceeds the path length of a token's CA, but only our own
+/// clients ask for this name, and rustls doesn't apply that limit to a trust anchor.
+///
+/// # Errors
+/// A key cannot be generated or used.
+pub fn issue_for_rotation(keyring: &Keyring, now: SystemTime) -> Result<CertifiedKey, SecurityError> {
+    let mut intermediate = params(&keyring.oldest().ca());
+    intermediate.distinguished_name = common_name("ouzel rotation".to_owned());
+    let intermediate_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
+    let mut chain = Vec::new();
+    for token in keyring.tokens() {
+        let issuer = Issuer::new(params(&token.ca()), key(&token.ca()));
+        chain.push(intermediate.signed_by(&intermediate_key, &issuer).map_err(failed)?.der().clone());
+    }
+
+    let mut issued = issue_by(&Issuer::new(intermediate, intermediate_key), &[], now)?;
+    issued.cert.extend(chain);
+    Ok(issued)
+}
+
+fn issue_by(issuer: &Issuer<'_, KeyPair>, names: &[String], now: SystemTime) -> Result<CertifiedKey, SecurityError> {
     // Most clients remove the final dot of a name before they compare it. OpenSSL does not.
     let without_dots = Vec::from_iter(names.iter().filter_map(|name| name.strip_suffix('.')).map(str::to_owned));
     let mut node =
@@ -65,9 +92,13 @@ pub fn issue(ca: &CaKey, names: &[String], now: SystemTime) -> Result<CertifiedK
     node.use_authority_key_identifier_extension = true;
     // A larger curve than that of the CA would only make each handshake slower.
     let node_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-    let certificate = node.signed_by(&node_key, &Issuer::new(params(ca), key(ca))).map_err(failed)?;
+    let certificate = node.signed_by(&node_key, issuer).map_err(failed)?;
     let private = PrivatePkcs8KeyDer::from(node_key.serialize_der()).into();
     Ok(CertifiedKey::from_der(vec![certificate.der().clone()], private, &provider()).expect("the key is new"))
+}
+
+fn failed(error: rcgen::Error) -> SecurityError {
+    SecurityError::Issue(error.to_string())
 }
 
 fn certificate(ca: &CaKey) -> CertificateDer<'static> {

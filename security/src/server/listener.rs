@@ -14,9 +14,9 @@ use crate::server::client_verifier::verifier;
 /// The certificates of a node.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// The certificate of the token's CA.
+    /// The certificate for clients that have a token.
     pub issued: Arc<CertifiedKey>,
-    /// The operator's certificate, or one of a kept CA. All clients see it, except those that ask for [`NODE_NAME`].
+    /// The certificate that all clients see instead, except those that ask for [`NODE_NAME`].
     pub own: Option<Arc<CertifiedKey>>,
 }
 

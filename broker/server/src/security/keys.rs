@@ -98,9 +98,13 @@ impl KeySources {
                  subjectAltName"
             )
         });
-        let of_token = Certificates { issued: Arc::clone(&issued), own: None };
+        let for_token_clients = match keyring.tokens() {
+            [_] => Arc::clone(&issued),
+            _ => Arc::new(ca::issue_for_rotation(&keyring, issued_at)?),
+        };
+        let of_token = Certificates { issued: for_token_clients, own: Some(Arc::clone(&issued)) };
         let clients_in_test = of_kept_ca.is_some().then(|| ClientListenerTls::new(&of_token, &client_cas));
-        let certificates = Certificates { issued: Arc::clone(&issued), own: own.or(of_kept_ca) };
+        let certificates = Certificates { own: own.or(of_kept_ca).or(of_token.own), ..of_token };
         let clients = ClientListenerTls::new(&certificates, &client_cas);
         let http_client_auth = self.config.client_auth.get(ListenerProtocol::Http.name()).copied().unwrap_or_default();
         Ok(Keys {
