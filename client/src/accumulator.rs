@@ -31,8 +31,9 @@ use crate::partitioner::PartitionerState;
 use crate::record::Record;
 use crate::statistics::ProducerStatistics;
 
-/// Bytes of batches in one request, before compression. A single batch may exceed it.
-const REQUEST_BYTES: usize = 8 * 1024 * 1024;
+/// Bytes of batches in one request, before compression. A single batch may exceed it. The smallest broker accepts
+/// 4.25 MiB, and all batches of a larger request would fail.
+const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 /// Partitions in one request at most.
 const REQUEST_PARTITIONS: usize = 4096;
 /// Builders that are kept for later batches.
