@@ -98,9 +98,12 @@ pub(super) fn own_address(admin: &Admin) -> String {
     address.to_string()
 }
 
-/// Returns the keys for a client's login. Until this node enforces security, other nodes may have no token.
+/// Returns the keys for a client's login, or `None` while other nodes may have no token. Long-lived clients must log in
+/// before security is enforced, or the requests that they have in flight at that moment fail.
 pub(super) fn login_keys(admin: &Admin) -> Option<Arc<Keys>> {
-    admin.broker.security().keys().filter(|_| admin.logins.is_enforcing())
+    let security = admin.broker.security();
+    let all_have_token = security.access().is_some_and(|access| access.is_token_required());
+    if all_have_token || admin.logins.is_enforcing() { security.keys() } else { None }
 }
 
 /// Returns the settings of a client inside the node.

@@ -124,7 +124,7 @@ impl Status {
         let all = reports.flat_map(|(node, report)| report.violations.iter().map(move |one| (node, one)));
         all.filter(|(_, violation)| {
             let name = violation.client_id.as_str();
-            !name.starts_with(CLIENT_NAME) && ![HTTP_PRODUCER_NAME, PROBE_CLIENT_NAME].contains(&name)
+            !name.starts_with(CLIENT_NAME) && !name.starts_with(HTTP_PRODUCER_NAME) && name != PROBE_CLIENT_NAME
         })
     }
 

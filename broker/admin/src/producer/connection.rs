@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ouzel_broker::admin::{HTTP_PRODUCER_NAME, Keys};
+use ouzel_broker::admin::{Keys, http_producer_name};
 use ouzel_client::{Client, ClientError, Producer, ProducerConfig};
 use ouzel_protocol::Dialect;
 use tokio::time::timeout;
@@ -18,6 +18,8 @@ use crate::responses::HttpError;
 
 /// How many more partitions than the cluster has the client may remember. It never forgets a deleted topic.
 const DELETED_PARTITION_COUNT_MAX: usize = 10_000;
+
+type OpenError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A client, and its producers.
 #[derive(Debug)]
@@ -42,7 +44,7 @@ pub(super) async fn producer_for(admin: &Admin, plan: &Plan) -> Result<Producer,
             Some(connection) => connection,
             None => slot.insert(Connection::open(admin).await?),
         };
-        connection.producer(plan, admin.producer.budget.bytes_max())
+        Ok::<_, OpenError>(connection.producer(plan, admin.producer.budget.bytes_max())?)
     };
     let why = match timeout(CLIENT_TIMEOUT, connecting).await {
         Ok(Ok(producer)) => return Ok(producer),
@@ -53,14 +55,15 @@ pub(super) async fn producer_for(admin: &Admin, plan: &Plan) -> Result<Producer,
 }
 
 impl Connection {
-    async fn open(admin: &Admin) -> Result<Self, ClientError> {
+    async fn open(admin: &Admin) -> Result<Self, OpenError> {
+        let name = http_producer_name(&admin.calls().view().await?.image, admin.node);
         let keys = remote::login_keys(admin);
-        let config = remote::client_config(HTTP_PRODUCER_NAME, keys.as_deref());
+        let config = remote::client_config(&name, keys.as_deref());
         let client = Client::connect(remote::own_address(admin), config).await?;
         Ok(Self { client, keys, producers: BTreeMap::new(), partition_counts: HashMap::new(), partition_count: 0 })
     }
 
-    /// Returns whether the token has changed, security is now enforced, or too many of its topics have been deleted.
+    /// Returns whether the token has changed, the client can now log in, or too many of its topics have been deleted.
     fn is_outdated(&self, admin: &Admin, plan: &Plan) -> bool {
         let keys = remote::login_keys(admin);
         keys.as_ref().map(|keys| &keys.keyring) != self.keys.as_ref().map(|keys| &keys.keyring)

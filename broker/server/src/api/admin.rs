@@ -32,7 +32,7 @@ pub use crate::security::authorizer::{Authorizer, Denial};
 pub use crate::security::keys::Keys;
 pub use crate::security::logins::{AuthenticationOrigin, ClientCertificate, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
-pub use crate::security::produce_quota::{HTTP_PRODUCER_NAME, ProduceQuota, QuotaWait};
+pub use crate::security::produce_quota::{HTTP_PRODUCER_NAME, ProduceQuota, QuotaWait, http_producer_name};
 pub use crate::security::violations::MissingSecurity;
 pub use crate::services::comparisons::{NodeDifference, VerificationOptions, VerificationReport};
 pub use crate::services::coordinators::{CoordinatorError, partition_of};

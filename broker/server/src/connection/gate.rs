@@ -45,6 +45,8 @@ pub(crate) struct Gate {
     pub(crate) is_tls_optional: bool,
     /// `None` unless the client relies on the CA that the cluster shows to clients.
     pub(crate) shown_ca: Option<Box<ShownCa>>,
+    /// What the client has sent to prove that it is a node's shared producer (`security/produce_quota.rs`).
+    pub(crate) producer_proof: Cell<Option<u64>>,
     /// `None` on a node without a token.
     admission: Option<Admission>,
     login_deadline: Instant,
@@ -98,6 +100,7 @@ impl Gate {
             has_tls,
             is_tls_optional: false,
             shown_ca: None,
+            producer_proof: Cell::new(None),
             admission,
             login_deadline: accepted + Duration::from_millis(state.connection_limits.settings.hello_ms),
             unauthenticated_count: Cell::new(0),
@@ -278,7 +281,7 @@ impl Gate {
             self.shown_ca.iter().for_each(|shown_ca| shown_ca.follow(authorizer));
             decisions.clear();
             *sharers = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate].map(|key| {
-                if is_http_producer(authorizer) {
+                if is_http_producer(authorizer, self.producer_proof.get(), &self.state.topics.image()) {
                     return None;
                 }
                 let quota = authorizer.access.quota(authorizer.user(), &authorizer.client_id, key)?;

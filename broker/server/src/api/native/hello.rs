@@ -13,6 +13,7 @@ use crate::api::native::connection::NativeConnection;
 use crate::connection::request::Request;
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
+use crate::security::produce_quota::split_proof;
 use crate::shard::client_rack::ClientRack;
 
 /// Handles a Hello. Returns `false` without a common version, or without the TLS that the node demands. The connection
@@ -28,9 +29,10 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
         connection.refuse(&request.header, ErrorCode::UnsupportedVersion, &message, request.resources);
         return Ok(false);
     }
-    tracing::debug!(shard = state.index.0, peer = %connection.peer, client = %hello.client.escape_debug(), "hello");
-    let name = &hello.client[..hello.client.floor_char_boundary(limits::CLIENT_NAME_BYTES_MAX)];
+    let (name, proof) = split_proof(&hello.client[..hello.client.floor_char_boundary(limits::CLIENT_NAME_BYTES_MAX)]);
+    tracing::debug!(shard = state.index.0, peer = %connection.peer, client = %name.escape_debug(), "hello");
     let _ = connection.client.set(name.to_owned());
+    connection.gate.producer_proof.set(proof);
     connection.gate.set_client_id(name);
     if connection.gate.lacks_tls() {
         state.security.login_failed(connection.peer, name, "none", None, &ConnectionError::NoTls);
