@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{FromRequestParts, Request, State};
@@ -23,6 +23,7 @@ use ouzel_protocol::access::{Operation, ResourceType};
 use ouzel_security::server::login::Identity;
 
 use super::Admin;
+use super::limits::{HTTP_CATCH_UP_PAUSE_MS, HTTP_CATCH_UP_RETRY_MS_MAX};
 use super::logins::{Origin, Port, unauthorized, user_agent};
 use super::openapi::{Documented, DocumentedHandler, Endpoint};
 use super::responses::{HttpError, PathParams};
@@ -188,7 +189,7 @@ async fn admit(admin: &Admin, need: RequiredPermission, parts: &Parts) -> Result
 }
 
 /// Waits for the newest users and ACLs, so that a node which is cut off makes no change for a deleted user.
-async fn catch_up(admin: &Admin, port: Port) -> Result<(), HttpError> {
+pub(super) async fn catch_up(admin: &Admin, port: Port) -> Result<(), HttpError> {
     let has_caught_up = match port {
         Port::Admin => call_catch_up(admin).await,
         Port::Http => share_catch_up(admin).await,
@@ -201,8 +202,17 @@ async fn catch_up(admin: &Admin, port: Port) -> Result<(), HttpError> {
 }
 
 /// Waits for the cluster's latest metadata, in one call for all concurrent requests. Returns whether it has arrived.
+/// It retries for a while, because a call also fails when its connection to the metadata leader closes, which is normal
+/// during a failover or a token rotation.
 pub(super) async fn share_catch_up(admin: &Admin) -> bool {
-    admin.last_catch_up.after(Instant::now(), call_catch_up(admin)).await
+    let deadline = Instant::now() + Duration::from_millis(HTTP_CATCH_UP_RETRY_MS_MAX);
+    while !admin.last_catch_up.after(Instant::now(), call_catch_up(admin)).await {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(Duration::from_millis(HTTP_CATCH_UP_PAUSE_MS)).await;
+    }
+    true
 }
 
 async fn call_catch_up(admin: &Admin) -> bool {

@@ -22,6 +22,9 @@ pub(crate) const HTTP_REQUEST_MS_MAX: u64 = 60_000;
 /// Time in which a body must arrive, and the longest pause between two of its parts.
 pub(crate) const HTTP_BODY_MS_MAX: u64 = 30_000;
 pub(crate) const HTTP_BODY_PAUSE_MS_MAX: u64 = 10_000;
+/// Time for which a request retries to get the cluster's latest metadata, and the pause between two attempts.
+pub(crate) const HTTP_CATCH_UP_RETRY_MS_MAX: u64 = 3_000;
+pub(crate) const HTTP_CATCH_UP_PAUSE_MS: u64 = 50;
 /// Time for which a request to produce waits for its user's quota.
 pub(crate) const HTTP_QUOTA_WAIT_MS_MAX: u64 = 5_000;
 /// Time for which the shared producer tries to deliver a record.

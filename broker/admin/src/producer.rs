@@ -25,6 +25,7 @@ use super::Admin;
 use super::budget::{Budget, Reservation};
 use super::gate::{self, HttpClient};
 use super::responses::HttpError;
+use super::server::Turns;
 use super::shared_call::SharedCall;
 use crate::limits::HTTP_QUOTA_WAIT_MS_MAX;
 use connection::Connection;
@@ -41,6 +42,8 @@ pub(super) struct SharedProducer {
     budget: Arc<Budget>,
     view: SharedCall<Result<Arc<View>, NoResponse>>,
     sticky: StickyPartition,
+    /// The single turn for steps that keep the listener's thread busy for a while.
+    pub(super) slow_turn: Arc<Turns>,
     /// `None` until the first record arrives.
     connection: tokio::sync::Mutex<Option<Connection>>,
 }
@@ -59,6 +62,7 @@ impl SharedProducer {
             budget: Budget::new(memory_bytes_max),
             view: SharedCall::default(),
             sticky: StickyPartition::default(),
+            slow_turn: Turns::new(0, 1),
             connection: tokio::sync::Mutex::default(),
         }
     }
@@ -105,7 +109,7 @@ pub(super) async fn produce(
 /// client may just have created or changed its topic through another node (rule G13).
 pub(super) async fn with_view<T>(
     admin: &Admin,
-    decide: impl Fn(&View) -> Result<T, HttpError>,
+    decide: impl Fn(&Arc<View>) -> Result<T, HttpError>,
 ) -> Result<T, HttpError> {
     let now = Instant::now();
     if let Ok(view) = view_after(admin, now.checked_sub(VIEW_AGE_MAX).unwrap_or(now)).await

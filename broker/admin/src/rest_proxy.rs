@@ -3,6 +3,7 @@
 //!
 //! Many senders only look at the status, so unlike REST Proxy we never respond with 200 if a record has failed.
 
+pub(super) mod fuzzing;
 mod records;
 mod webhook;
 
@@ -20,11 +21,12 @@ use ouzel_client::{ClientError, RecordMetadata};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::{ErrorCode, Offset, PartitionIndex};
 use serde::Serialize;
-use serde_json::json;
 
 use super::gate::HttpClient;
+use super::limits::HTTP_UNCOUNTED_BYTES_MAX;
 use super::producer::{self, Produced};
 use super::responses::{HttpError, PathParams};
+use super::server::Turn;
 use super::{Admin, topics};
 
 /// The content type of all responses.
@@ -57,6 +59,28 @@ struct RecordResult {
     error: Option<&'static str>,
 }
 
+#[derive(Debug, Serialize)]
+struct TopicResponse<'a, Configs> {
+    name: &'a str,
+    configs: Configs,
+    partitions: Vec<PartitionRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct PartitionRow {
+    partition: u32,
+    /// The id of the leader, or -1 if there is none.
+    leader: i64,
+    replicas: Vec<ReplicaRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct ReplicaRow {
+    broker: i64,
+    leader: bool,
+    in_sync: bool,
+}
+
 /// Returns whether a path belongs to this API rather than to the registry.
 pub(super) fn has_path(path: &str) -> bool {
     path.starts_with("/topic")
@@ -84,6 +108,7 @@ pub(super) fn router() -> Router<Arc<Admin>> {
 
 async fn list_topics(State(admin): State<Arc<Admin>>, client: HttpClient) -> HttpResult {
     let image = producer::with_view(&admin, |view| Ok(Arc::clone(&view.image))).await?;
+    let _turn = slow_turn(&admin, &client).await;
     let visible = image.topics().filter(|topic| !topic.is_restoring() && client.authorizer.sees_topic(&topic.name));
     let mut names = Vec::from_iter(visible.map(|topic| &topic.name));
     names.sort_unstable();
@@ -96,24 +121,26 @@ async fn describe_topic(
     PathParams(name): PathParams<String>,
 ) -> HttpResult {
     client.authorizer.check(Operation::Describe, Resource::topic(&name))?;
-    producer::with_view(&admin, |view| {
+    let (view, topic) = producer::with_view(&admin, |view| {
         let topic = view.image.topic_named(&name).ok_or_else(|| HttpError::no_topic(&name).with_code(40401))?;
-        let partitions = topic.indexed().map(|(index, partition)| {
-            let leader = view.resolve(partition).leader;
-            let in_sync = Vec::from_iter(view.leaders.in_sync(&view.image, partition));
-            let replicas = view.image.replicas(partition).iter().map(
-                |node| json!({"broker": node.0, "leader": Some(*node) == leader, "in_sync": in_sync.contains(node)}),
-            );
-            let leader = leader.map_or(-1, |node| i64::from(node.0));
-            json!({"partition": index.0, "leader": leader, "replicas": Vec::from_iter(replicas)})
-        });
-        let configs = if client.sees_settings(&name) { topics::configs(&view.image, topic) } else { BTreeMap::new() };
-        Ok(respond(
-            StatusCode::OK,
-            &json!({"name": name, "configs": configs, "partitions": Vec::from_iter(partitions)}),
-        ))
+        Ok((Arc::clone(view), Arc::clone(topic)))
     })
-    .await
+    .await?;
+
+    let _turn = slow_turn(&admin, &client).await;
+    let partitions = topic.indexed().map(|(index, partition)| {
+        let leader = view.resolve(partition).leader;
+        let in_sync = Vec::from_iter(view.leaders.in_sync(&view.image, partition));
+        let replicas = view.image.replicas(partition).iter().map(|node| ReplicaRow {
+            broker: i64::from(node.0),
+            leader: Some(*node) == leader,
+            in_sync: in_sync.contains(node),
+        });
+        let leader = leader.map_or(-1, |node| i64::from(node.0));
+        PartitionRow { partition: index.0, leader, replicas: replicas.collect() }
+    });
+    let configs = if client.sees_settings(&name) { topics::configs(&view.image, &topic) } else { BTreeMap::new() };
+    Ok(respond(StatusCode::OK, &TopicResponse { name: &name, configs, partitions: partitions.collect() }))
 }
 
 async fn produce_to_topic(
@@ -123,7 +150,7 @@ async fn produce_to_topic(
     headers: HeaderMap,
     body: Bytes,
 ) -> HttpResult {
-    producer::produce(&admin, &client, &topic, || records::parse(&headers, body)).await.map(report)
+    produce_records(&admin, &client, &topic, None, &headers, body).await
 }
 
 async fn produce_to_partition(
@@ -133,14 +160,7 @@ async fn produce_to_partition(
     headers: HeaderMap,
     body: Bytes,
 ) -> HttpResult {
-    let parse = || {
-        let mut records = records::parse(&headers, body)?;
-        for record in &mut records {
-            record.partition = Some(PartitionIndex(partition));
-        }
-        Ok(records)
-    };
-    producer::produce(&admin, &client, &topic, parse).await.map(report)
+    produce_records(&admin, &client, &topic, Some(PartitionIndex(partition)), &headers, body).await
 }
 
 async fn produce_body(
@@ -153,6 +173,34 @@ async fn produce_body(
 ) -> HttpResult {
     let parse = || Ok(vec![webhook::record(uri.query().unwrap_or_default(), &headers, body)?]);
     producer::produce(&admin, &client, &topic, parse).await.map(report)
+}
+
+async fn produce_records(
+    admin: &Arc<Admin>,
+    client: &HttpClient,
+    topic: &str,
+    partition: Option<PartitionIndex>,
+    headers: &HeaderMap,
+    body: Bytes,
+) -> HttpResult {
+    let turn = if body.len() > HTTP_UNCOUNTED_BYTES_MAX { Some(slow_turn(admin, client).await) } else { None };
+    let parse = move || {
+        let _turn = turn;
+        let mut records = records::parse(headers, body)?;
+        for record in &mut records {
+            record.partition = partition.or(record.partition);
+        }
+        Ok(records)
+    };
+    producer::produce(admin, client, topic, parse).await.map(report)
+}
+
+/// Waits for the turn to do work whose size the client chooses. All requests share one thread, so users take turns at
+/// such work, and the other requests get to run in between.
+async fn slow_turn(admin: &Admin, client: &HttpClient) -> Turn {
+    let turn = admin.producer.slow_turn.acquire(client.authorizer.holder().clone()).await;
+    tokio::task::yield_now().await;
+    turn
 }
 
 /// Returns the response for records that were sent.
@@ -202,9 +250,9 @@ fn status_of(error: &ClientError) -> StatusCode {
     match error.code() {
         Some(ErrorCode::MessageTooLarge) => StatusCode::PAYLOAD_TOO_LARGE,
         Some(ErrorCode::UnknownTopicOrPartition) => StatusCode::NOT_FOUND,
-        Some(ErrorCode::InvalidRecord | ErrorCode::InvalidTopic | ErrorCode::PolicyViolation) => {
-            StatusCode::BAD_REQUEST
-        }
+        Some(
+            ErrorCode::InvalidRecord | ErrorCode::InvalidTopic | ErrorCode::MissingKey | ErrorCode::PolicyViolation,
+        ) => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }

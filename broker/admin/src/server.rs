@@ -12,6 +12,7 @@ mod delivery;
 mod opening;
 mod request_body;
 mod turns;
+mod uploads;
 
 use std::convert::Infallible;
 use std::io;
@@ -48,7 +49,7 @@ use super::{Admin, applications, guard, routes};
 use crate::limits;
 use delivery::{Parts, ResponseGuards, Socket};
 use request_body::RequestBody;
-pub(crate) use turns::Turns;
+pub(crate) use turns::{Turn, Turns};
 
 /// Concurrent requests of supervisors, apart from other requests. A client that does not read its response must not
 /// make the broker look dead.
@@ -76,8 +77,8 @@ pub(super) async fn serve_admin(listeners: Vec<TcpListener>, admin: Arc<Admin>, 
         listeners.iter().flat_map(TcpListener::local_addr).for_each(guard::warn_of_others);
     }
     let open = OpenConnections::new(admin.broker.admin_connections_max(), false);
-    let server = Server::new(Port::Admin, Arc::clone(&admin.logins), routes::router(admin), budget);
-    accept(listeners, open, Arc::new(server)).await;
+    let server = Server::new(Port::Admin, Arc::clone(&admin.logins), routes::router(Arc::clone(&admin)), budget);
+    accept(listeners, open, Arc::new(Server { admin: Some(admin), ..server })).await;
 }
 
 /// Serves the `http` listener until its runtime is dropped.
@@ -85,8 +86,8 @@ pub(super) async fn serve_http(listeners: Vec<TcpListener>, admin: Arc<Admin>, b
     let open = OpenConnections::new(admin.broker.http_connections_max(), true);
     let host_names = guard::names_for_applications(&admin);
     let response_counts = Arc::clone(&admin.http_responses);
-    let server = Server::new(Port::Http, Arc::clone(&admin.logins), applications::router(admin), budget);
-    accept(listeners, open, Arc::new(Server { host_names, response_counts, ..server })).await;
+    let server = Server::new(Port::Http, Arc::clone(&admin.logins), applications::router(Arc::clone(&admin)), budget);
+    accept(listeners, open, Arc::new(Server { admin: Some(admin), host_names, response_counts, ..server })).await;
 }
 
 async fn accept(listeners: Vec<TcpListener>, mut open: OpenConnections, server: Arc<Server>) {
@@ -120,6 +121,8 @@ async fn accept(listeners: Vec<TcpListener>, mut open: OpenConnections, server: 
 /// What all connections of one port share.
 struct Server {
     port: Port,
+    /// The node whose ACLs apply to uploads. Only tests have none.
+    admin: Option<Arc<Admin>>,
     logins: Arc<Logins>,
     router: Router,
     budget: Arc<Budget>,
@@ -148,6 +151,7 @@ impl Server {
         let shared_count = limits::ADMIN_SHARED_REQUEST_COUNT;
         Self {
             port,
+            admin: None,
             logins,
             router,
             budget,
@@ -309,7 +313,11 @@ impl Server {
         let (bytes, reservation) = if is_stranger {
             (Bytes::new(), None)
         } else {
-            body.read(budget, &holder).await.map_err(IntoResponse::into_response)?
+            let permission = async {
+                let Some(admin) = &self.admin else { return Ok(()) };
+                Box::pin(uploads::check(admin, &head, origin, identity.as_ref())).await
+            };
+            body.read(budget, &holder, permission).await.map_err(IntoResponse::into_response)?
         };
 
         head.extensions.insert(origin);

@@ -282,7 +282,7 @@ async fn scan(
 }
 
 /// Returns the topic whose ACLs apply to a subject.
-fn topic_of(subject: &str) -> &str {
+pub(crate) fn topic_of(subject: &str) -> &str {
     subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key")).unwrap_or(subject)
 }
 

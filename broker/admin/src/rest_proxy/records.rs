@@ -17,6 +17,8 @@ use crate::responses::HttpError;
 
 const JSON_TYPE: &str = "application/vnd.kafka.json.v2+json";
 const BINARY_TYPE: &str = "application/vnd.kafka.binary.v2+json";
+/// The most fields that a body can have. REST Proxy knows five, and each one takes time to parse.
+const FIELD_COUNT_MAX: usize = 16;
 
 /// How keys and values are written in the body.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +73,12 @@ fn record_list(body: &str) -> Result<&str, &'static str> {
         return Err(EXPECTED);
     }
 
-    let mut lists = fields(body).filter(|(name, _)| name == "records");
+    let fields = Vec::from_iter(fields(body).take(FIELD_COUNT_MAX + 1));
+    if fields.len() > FIELD_COUNT_MAX {
+        return Err(EXPECTED);
+    }
+
+    let mut lists = fields.into_iter().filter(|(name, _)| name == "records");
     match (lists.next(), lists.next()) {
         (Some((_, list)), None) if list.starts_with('[') => Ok(list),
         _ => Err(EXPECTED),

@@ -28,7 +28,7 @@ pub(super) fn record(query: &str, headers: &HeaderMap, body: Bytes) -> Result<Ne
             }
             "header" => {
                 let name = header_name(&value)?;
-                if !kept.contains(&name) {
+                if headers.contains_key(&name) && !kept.contains(&name) {
                     kept.push(name);
                 }
             }

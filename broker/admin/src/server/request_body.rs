@@ -34,18 +34,21 @@ impl RequestBody {
         Self { incoming, is_arriving }
     }
 
-    /// Reads the whole body. With a budget it may be large, and its memory is then reserved before it is read.
+    /// Reads the whole body. With a budget it may be large. It then needs `permission`, and its memory is reserved
+    /// before it is read.
     pub(super) async fn read(
         &mut self,
         budget: Option<&Arc<Budget>>,
         holder: &Holder,
+        permission: impl Future<Output = Result<(), HttpError>>,
     ) -> Result<(Bytes, Option<Reservation>), HttpError> {
         let bytes_max = if budget.is_some() { HTTP_BODY_BYTES_MAX } else { ADMIN_BODY_BYTES_MAX };
         let content_length =
             self.incoming.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
         let deadline = Instant::now() + Duration::from_millis(HTTP_BODY_MS_MAX);
         let mut whole = Vec::new();
-        let mut reservation = None;
+        let mut permission = Some(permission);
+        let mut reservation: Option<Reservation> = None;
         let mut part = Bytes::new();
         loop {
             let known_bytes = content_length.unwrap_or(whole.len() + part.len());
@@ -55,17 +58,23 @@ impl RequestBody {
             }
             if let Some(budget) = budget
                 && known_bytes > HTTP_UNCOUNTED_BYTES_MAX
-                && reservation.is_none()
             {
-                let bytes = content_length.unwrap_or(bytes_max);
-                reservation = Some(budget.reserve(holder, bytes)?);
+                if let Some(permission) = permission.take() {
+                    permission.await?;
+                }
+                // Many clients send even small bodies in chunks, so those only get what they need, in a few steps.
+                let bytes = content_length.unwrap_or(known_bytes.next_power_of_two().min(bytes_max));
+                match &mut reservation {
+                    Some(reservation) => reservation.raise_to(bytes)?,
+                    None => reservation = Some(budget.reserve(holder, bytes)?),
+                }
                 whole.reserve_exact(bytes - whole.len());
             }
             whole.extend_from_slice(&part);
 
             let part_deadline = deadline.min(Instant::now() + Duration::from_millis(HTTP_BODY_PAUSE_MS_MAX));
             let Some(next) = timeout_at(part_deadline, self.next_part()).await.map_err(|_| too_slow())?? else {
-                // Without a Content-Length, the buffer has room for the largest body.
+                // Without a Content-Length, the buffer has room to spare.
                 whole.shrink_to_fit();
                 return Ok((Bytes::from(whole), reservation));
             };

@@ -9,6 +9,7 @@ use ouzel_protocol::holders::Holder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// See the module.
+#[derive(Debug)]
 pub(crate) struct Turns {
     pub(super) shared: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
