@@ -1,61 +1,15 @@
 """Status 200 means that a record is stored, whatever happens to the nodes."""
 
-import collections
-import itertools
-import json
 import random
-import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.results import until
+from .load import TOPIC, Records
+from .sender import Sender
 
-from .sender import Sender, stored
-
-TOPIC = "events"
 SENDERS_PER_NODE = 4
-# The requests that must succeed while a node is down, and again after it has returned.
-PROGRESS_COUNT = 200
-
-
-class Load:
-    """Senders that never repeat a record, and remember where each acknowledged one was stored."""
-
-    def __init__(self, nodes):
-        self.stopped = threading.Event()
-        self.acknowledged, self.statuses = {}, collections.Counter()
-        self.pool = ThreadPoolExecutor(len(nodes) * SENDERS_PER_NODE)
-        self.senders = [self.pool.submit(self.send, *one) for one in enumerate(nodes * SENDERS_PER_NODE)]
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.stopped.set()
-        self.pool.shutdown()
-        for sender in self.senders:
-            sender.result()
-
-    def send(self, index, node):
-        sender = Sender(node)
-        for number in itertools.takewhile(lambda _: not self.stopped.is_set(), itertools.count()):
-            values = [f"{index}-{number}-{part}" for part in range(1 if number % 2 else 5)]
-            try:
-                if len(values) == 1:
-                    response = sender.record(TOPIC, json.dumps(values[0]))
-                else:
-                    response = sender.records(TOPIC, *({"key": value, "value": value} for value in values))
-            except OSError:
-                self.stopped.wait(0.05)
-                continue
-            self.statuses[response.status] += 1
-            if response.status == 200:
-                self.acknowledged.update(zip(values, response.places, strict=True))
-
-    def wait_for_progress(self):
-        wanted = self.statuses[200] + PROGRESS_COUNT
-        assert until(True, lambda: self.statuses[200] >= wanted), self.statuses
+# The requests that must succeed through each running node while another is down, and again after it has returned.
+PROGRESS_COUNT = 70
 
 
 @pytest.mark.parametrize("kill_count", [2, pytest.param(20, marks=pytest.mark.slow)])
@@ -64,23 +18,19 @@ def test_every_record_with_status_200_is_stored_once_while_nodes_are_killed(test
     cluster.run("topic", "create", TOPIC, "--partitions", 6)
     choose = random.Random(seed)
 
-    with Load(cluster.nodes) as load:
+    with Records(cluster.nodes, SENDERS_PER_NODE) as load:
         for kill in range(kill_count):
-            load.wait_for_progress()
+            load.wait_for_progress(PROGRESS_COUNT, cluster.nodes)
             # Every other time, all nodes die together.
-            for node in cluster.nodes if kill % 2 else [choose.choice(cluster.nodes)]:
+            victims = cluster.nodes if kill % 2 else [choose.choice(cluster.nodes)]
+            for node in victims:
                 node.end()
-            if kill % 2 == 0:
-                load.wait_for_progress()
+            load.wait_for_progress(PROGRESS_COUNT, cluster.others(*victims))
             cluster.start()
-        load.wait_for_progress()
+        load.wait_for_progress(PROGRESS_COUNT, cluster.nodes)
 
-    records = stored(cluster, TOPIC)
-    places = {json.loads(record["value"]): (record["partition"], record["offset"]) for record in records}
-    print(f"{len(load.acknowledged)} of {len(records)} stored records were acknowledged; statuses: {load.statuses}")
-    assert len(places) == len(records), "the node's own retries store nothing twice"
-    assert {value: place for value, place in load.acknowledged.items() if places.get(value) != place} == {}
-    assert set(load.statuses) <= {200, 503}
+    load.check(cluster)
+    assert {status for status, _ in load.errors} <= {503}
 
 
 @pytest.mark.slow

@@ -3,12 +3,15 @@
 import base64
 import json
 import select
+import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from harness import connections, wire
 from harness.brokers import CHANGE_HEADERS
+from harness.nodes import nodes_of
 from harness.registry import Registry
 from harness.results import WITHIN_S, until
 from harness.runbook import Section
@@ -105,6 +108,7 @@ GOOD = {"value": "Z29vZA=="}
         ("/topics/{topic}", JSON, [GOOD, "text"], 422, "record 1 is not an object"),
         ("/topics/{topic}", JSON, [], 422, "is empty"),
         ("/topics/{topic}", JSON, '{"value": 1}', 422, "expected a body like"),
+        ("/topics/{topic}", JSON, "{" + '"": 0, ' * 16 + '"records": [{"value": 1}]}', 422, "expected a body like"),
         ("/topics/{topic}", JSON, '{"records": [{"value": 1}]', 400, "not valid JSON"),
         ("/topics/{topic}", JSON, b'{"records": [{"value": "\xff"}]}', 400, "not valid JSON"),
         ("/topics/{topic}", BINARY, [GOOD, {"value": "?"}], 422, "base64"),
@@ -187,6 +191,56 @@ def test_uploads_that_fill_the_budget_do_not_hold_up_small_requests_from_the_sam
     for upload in uploads:
         upload.close()
     assert until(200, lambda: sender.record(topic, large).status) == 200
+
+
+@pytest.mark.slow
+def test_chunked_uploads_only_reserve_what_they_need(node, topic):
+    all_arrived = threading.Barrier(20, timeout=WITHIN_S)
+
+    def chunks():
+        yield b"x" * 40_000
+        all_arrived.wait()
+        yield b"x" * 40_000
+
+    with ThreadPoolExecutor(all_arrived.parties) as pool:
+        responses = pool.map(lambda _: Sender(node).record(topic, chunks()), range(all_arrived.parties))
+        assert {response.status for response in responses} == {200}
+
+
+@pytest.mark.slow
+def test_large_requests_to_many_partitions_do_not_add_up_to_more_than_the_smallest_node_accepts(testbed):
+    node = testbed.ouzel(has_http=True, settings={"memory.bytes.max": "16MiB"})
+    body = b"x" * 900_000
+    for index in range(8):
+        node.run("topic", "create", f"large-{index}")
+
+    def statuses(index):
+        sender = Sender(node)
+        return {sender.record(f"large-{index}", body).status for _ in range(30)}
+
+    with ThreadPoolExecutor(8) as pool:
+        assert set().union(*pool.map(statuses, range(8))) == {200}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("node_count", [1, 3])
+def test_without_security_the_shared_producer_has_no_quota_but_a_client_that_takes_its_name_has(testbed, node_count):
+    broker = testbed.cluster(has_http=True) if node_count > 1 else testbed.ouzel(has_http=True)
+    first = nodes_of(broker)[0]
+    broker.run("topic", "create", "events", "--partitions", 6)
+    broker.run("quota", "set", "--each-client-id", "--produce", "10KiB")
+    broker.run("quota", "set", "--client-id", "http", "--produce", "1GiB")
+
+    # With the default quota, each of these would hold up the next one for its leader until that fails.
+    sender = Sender(first)
+    for partition in [*range(6)] * 2:
+        assert sender.record("events", bytes(500_000), f"?partition={partition}").status == 200
+
+    with connections.Kafka(first.bootstrap) as impostor:
+        impostor.client_id = "ouzel-http"
+        assert impostor.append("events", wire.batch(bytes(100_000)))["ThrottleTimeMs"] > 0
+    listed = json.loads(first.get("/api/v1/connections")[1])["connections"]
+    assert {one["client"] for one in listed if str(one["client"]).startswith("ouzel-http")} == {"ouzel-http"}
 
 
 @pytest.mark.slow

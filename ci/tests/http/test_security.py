@@ -4,10 +4,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from harness.brokers import CHANGE_HEADERS
+from harness.registry import Registry, labelled
 from harness.results import until
 from harness.security.deployment import Deployment, basic, output_of, password_of
 
-from .sender import Sender, stored
+from .sender import Sender, response_on, stored
 
 pytestmark = pytest.mark.xdist_group("http-security")
 
@@ -47,6 +49,31 @@ def test_a_record_needs_a_login_and_write_on_its_topic(node):
     node.run("acl", "delete", "--user", "payroll", "--operation", "write", "--topic", "payroll", "--yes")
     assert payroll.record("payroll", b"too late").status == 403
     assert [record["value"] for record in stored(node, "payroll")] == ["own"]
+
+
+def test_a_user_without_rights_cannot_reserve_memory_for_a_body(node):
+    nobody, uploader = writer(node, "nobody"), writer(node, "uploader")
+    announced = {"Content-Length": 4 << 20, "Expect": "100-continue"}
+    for address, path, status in [
+        (node.http_listener, "/topics/uploader/record", 403),
+        (node.http_listener, "/topics/%75ploader", 403),
+        (node.http_listener, "/subjects/uploader-value/versions", 403),
+        (node.http_listener, "/compatibility/subjects/uploader-value/versions/1", 403),
+        (node.http_listener, "/config", 413),
+        (node.admin, "/api/v1/registry/subjects/uploader-value", 403),
+    ]:
+        # The response must come without the body, for which the node would have to wait until status 408.
+        connection = Registry(address, tls=node.deployment.tls()).connection
+        connection.request("POST", path, headers=nobody.headers | CHANGE_HEADERS | announced)
+        assert response_on(connection.sock).status == status, path
+        connection.close()
+
+    large = "x" * 100_000
+    assert uploader.record("%75ploader", large).status == 200
+    for port in Registry.of, Registry.of_admin_port:
+        registry = port(node, headers=uploader.headers, tls=node.deployment.tls())
+        for path in "/subjects/{}/versions/", "/subjects/{}", "/compatibility/subjects/{}/versions/latest":
+            registry.ok("POST", path.format("uploader-value"), labelled(large))
 
 
 def test_not_even_a_superuser_writes_to_an_internal_topic(node):
