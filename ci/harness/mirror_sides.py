@@ -30,6 +30,18 @@ class Side(Client):
     def connect(self, address):
         return wire.Client(address, login=self.login)
 
+    def fetch(self, topic, offset=0, *where, **rest):
+        """Repeats a fetch that is empty although there are records, as happens while they load from a bucket."""
+        fetch, response = super().fetch, None
+
+        def is_complete():
+            nonlocal response
+            response = fetch(topic, offset, *where, **rest)
+            return bool(response.error or response.batches or offset >= response.stable)
+
+        assert eventually(True, is_complete), f"{topic} has no records from offset {offset}: {response}"
+        return response
+
     def partitions(self, topic):
         """Returns the partitions of a topic, or an empty list if it does not exist."""
         response = self.ask(self.any_node, "Metadata", 12, Topics=[{"Name": topic}], AllowAutoTopicCreation=False)
@@ -122,9 +134,10 @@ class Side(Client):
         self.must(route, "ConsumerGroupHeartbeat", 1, GroupId=group, MemberId=member, MemberEpoch=epoch, **fields)
 
 
-def start_side(testbed, count=1, **arguments):
+def start_side(testbed, count=1, settings=None, **arguments):
     """Starts `count` ouzel nodes and returns their `Side`."""
-    broker = nodes.ouzel(testbed.binary, testbed.mkdir("ouzel"), count, settings=SETTINGS, **arguments)
+    settings = SETTINGS | (settings or {})
+    broker = nodes.ouzel(testbed.binary, testbed.mkdir("ouzel"), count, settings=settings, **arguments)
     side = Side(testbed.start(broker))
     testbed.callback(side.close)
     return side

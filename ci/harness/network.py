@@ -87,11 +87,11 @@ class Firewall:
         for interface in self.interfaces:
             run(*interface.enter, "nft", "delete", "table", "ip", self.table)
 
-    def block(self, node, sources, port=None, resets=False):
+    def block(self, node, sources, port=None, resets=False, side="dport"):
         """Drops the TCP packets that a node gets from these addresses, or only those for one port. With `resets`, the
-        sender gets a reset, as from some firewalls.
+        sender gets a reset, as from some firewalls. With the `side` "sport", the port is the sender's.
         """
-        match = f"ip saddr {{ {', '.join(sources)} }} {f'tcp dport {port}' if port else 'meta l4proto tcp'}"
+        match = f"ip saddr {{ {', '.join(sources)} }} {f'tcp {side} {port}' if port else 'meta l4proto tcp'}"
         rule = f"{match} {'reject with tcp reset' if resets else 'drop'}"
         script = f"table ip {self.table} {{\nchain arriving {{\ntype filter hook input priority 0;\n{rule}\n}}\n}}\n"
         run(*node.interface.enter, "nft", "-f", "-", script=script)

@@ -156,6 +156,14 @@ class Cluster:
         """Returns the ids of the nodes that have each partition."""
         return [partition["replicas"] for partition in self.nodes[0].api(f"topics/{topic}")["partitions"]]
 
+    def move(self, topic, replicas):
+        """Moves a topic with one partition to the nodes with these ids, and waits until the cluster is whole."""
+        with wire.Client(self.bootstrap) as client:
+            client.reassign(topic, [replicas])
+        if not until(True, lambda: self.replicas_of(topic) == [replicas] and not self.moving()):
+            raise RuntimeError(f"{topic} is on the nodes {self.replicas_of(topic)}, and {self.moving()}")
+        self.wait_until_whole()
+
     def start(self):
         """Starts the nodes that do not run. Returns the seconds until the cluster is whole."""
         started, down = time.monotonic(), [node for node in self.nodes if not node.runs()]

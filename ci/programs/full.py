@@ -144,7 +144,8 @@ WAITING = [
         "restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"
     ),
     on_release("restore-topic", 90, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
-    on_release("mirror-details", 120, "ci/pytest ci/tests/mirror -m slow -n 4"),
+    on_release("mirror-details", 120, "ci/pytest ci/tests/mirror -m slow -k 'not test_seams' -n 4"),
+    on_release("mirror-seams", 120, "ci/pytest ci/tests/mirror -k test_seams -n 4"),
     on_release("mirror-kafka", 240, "ci/pytest ci/tests/mirror/test_kafka.py"),
     on_release("mirror-applications", 300, f"ci/pytest ci/tests/ecosystem/test_mirror_applications.py {UNTIMED}"),
     on_release("mirror-standby", 120, "ci/pytest ci/tests/mirror/test_standby.py"),

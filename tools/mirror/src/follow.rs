@@ -57,8 +57,8 @@ struct TopicRounds<'a> {
     checked_ends: BTreeMap<Place, Offset>,
 }
 
-/// Follows the source, and retries after every failure. It only returns if one of the clusters has been replaced, because
-/// nothing that the copier knows is valid then. Dropping it is safe at any time.
+/// Follows the source, and retries after every failure. It only returns if one of the clusters has been replaced,
+/// because nothing that the copier knows is valid then. Dropping it is safe at any time.
 pub async fn follow(copier: &Copier, options: FollowOptions<'_>) -> MirrorError {
     let latest = RefCell::new(BTreeMap::new());
     let serve_metrics = async {
