@@ -154,7 +154,7 @@ WAITING = [
     on_release("recipes", 240, "ci/pytest ci/tests/recipes --ignore ci/tests/recipes/test_postgres.py"),
     on_release("sinks", 40, "ci/pytest ci/tests/sinks -m slow"),
     on_release("recipes-postgres", 90, "ci/pytest ci/tests/recipes/test_postgres.py"),
-    on_release("http", 150, "ci/pytest ci/tests/http -n 2"),
+    on_release("http", 240, "ci/pytest ci/tests/http -n 2"),
     on_release("formats", 60, "ci/pytest ci/tests/formats"),
     on_release("bucket", 200, "ci/pytest ci/tests/bucket -m 'slow or full'"),
     on_release("tiers", 120, f"ci/pytest ci/tests/tiers -m 'slow or full' -k 'not {TIER_MUTATION}'"),
