@@ -146,8 +146,8 @@ fn wants_spares(core: &Core, id: PartitionId) -> bool {
         && core.lifecycle.is_running()
 }
 
-/// Unlinks the spares that are no longer needed, and queues their blocks to be freed in the background. Stops at a spare
-/// that cannot be unlinked, and leaves it to [`freer`] to try again.
+/// Unlinks the spares that are no longer needed, and queues their blocks to be freed in the background. Stops at a
+/// spare that cannot be unlinked, and leaves it to [`freer`] to try again.
 pub(crate) async fn remove_spares(core: &Core) {
     while let Some(spare) = core.segments.spares.take(|id| !wants_spares(core, id)) {
         let fs = core.shard.fs();
