@@ -41,7 +41,7 @@ ALLOWED = {
     "ouzel-next": "ouzel ouzel-protocol",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-remote",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "
-    "ouzel-transactions ouzel-remote",
+    "ouzel-transactions ouzel-remote ouzel-schemas ouzel-admin",
     "ouzel-vdisk": "",
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.

@@ -90,6 +90,13 @@ pub use security::PROBE_CLIENT_NAME;
 use shards::ShardCalls;
 pub use transactions::{UNFINISHED_PHASES, is_unfinished};
 
+/// The parsers of untrusted input, which are only public for `tools/fuzz`.
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::records::fuzzing::{filter, search};
+    pub use crate::rest_proxy::fuzzing::{ParsedRecord, records, webhook};
+}
+
 /// State that all request handlers share.
 #[derive(Debug)]
 struct Admin {

@@ -6,6 +6,7 @@
 mod decimal;
 mod filter;
 mod from_leader;
+pub(super) mod fuzzing;
 mod json;
 mod pacer;
 mod query;

@@ -27,4 +27,4 @@ pub use languages::{Difference, Direction, Forms};
 pub use reason::Reason;
 pub use schema::{Import, Reference, SchemaId, SchemaType, Sources, Version, compact_json};
 pub use settings::{Compatibility, Mode};
-pub use worker::{SCHEMA_WORKER_COMMAND, Worker, WorkerError, run_schema_worker};
+pub use worker::{SCHEMA_WORKER_COMMAND, Worker, WorkerError, handle_worker_requests, run_schema_worker};

@@ -15,7 +15,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::{Difference, Direction, Forms, SchemaId, SchemaType, Sources};
 use program::{MEMORY_BYTES_MAX, Request};
-pub use program::{SCHEMA_WORKER_COMMAND, run_schema_worker};
+pub use program::{SCHEMA_WORKER_COMMAND, handle_worker_requests, run_schema_worker};
 
 /// The time for one schema, one pair of schemas, or one payload.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);

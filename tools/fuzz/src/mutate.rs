@@ -1,22 +1,75 @@
 //! Mutations: they turn an input of the corpus into one that nobody wrote.
 //!
 //! All random choices come from the caller's generator, so a seed always gives the same inputs. This module knows no
-//! format, and finds the positions of lengths by trying. Runs on any thread.
+//! format, and finds the positions of lengths by trying. In a text, it mostly exchanges whole words and brackets,
+//! because random bytes would rarely get past its syntax. Runs on any thread.
+
+use std::ops::Range;
 
 use rand::RngExt;
 use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
 
 /// Largest input that a mutation creates, in bytes.
 pub const INPUT_BYTES_MAX: usize = 64 * 1024;
 
+/// Words at the edges of the types that a text may have.
+const EDGE_WORDS: [&str; 12] =
+    ["", "0", "-1", "0.5", "1e308", "1e-400", "2147483648", "18446744073709551616", "null", "true", "[]", "{}"];
+
 /// Damages `input` in one to five ways. A splice may take bytes from `other`.
 pub fn mutate(rng: &mut SmallRng, input: &[u8], other: &[u8]) -> Vec<u8> {
     let mut bytes = input.to_vec();
-    for _ in 0..rng.random_range(1..=5) {
-        once(rng, &mut bytes, other);
+    if is_text(input) && rng.random_ratio(3, 4) {
+        (0..rng.random_range(1..=2)).for_each(|_| exchange(rng, &mut bytes, other));
+    } else {
+        (0..rng.random_range(1..=5)).for_each(|_| once(rng, &mut bytes, other));
     }
     bytes.truncate(INPUT_BYTES_MAX);
     bytes
+}
+
+fn is_text(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|text| !text.is_empty() && text.chars().all(|one| one == '\n' || !one.is_control()))
+}
+
+/// Replaces a word or a pair of brackets with another one from this input or from `other`, or with an edge case.
+fn exchange(rng: &mut SmallRng, bytes: &mut Vec<u8>, other: &[u8]) {
+    let source = if rng.random() { other.to_vec() } else { bytes.clone() };
+    let find = if rng.random_ratio(2, 3) { words } else { brackets };
+    let Some(old) = find(bytes).choose(rng).cloned() else { return };
+    let new = match find(&source).choose(rng) {
+        Some(range) if rng.random_ratio(3, 4) => &source[range.clone()],
+        _ => EDGE_WORDS[rng.random_range(0..EDGE_WORDS.len())].as_bytes(),
+    };
+    bytes.splice(old, new.iter().copied());
+}
+
+fn words(text: &[u8]) -> Vec<Range<usize>> {
+    let is_letter = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.$#/".contains(byte);
+    let mut words = Vec::new();
+    let mut start = 0;
+    for run in text.chunk_by(|one, next| is_letter(one) == is_letter(next)) {
+        if is_letter(&run[0]) {
+            words.push(start..start + run.len());
+        }
+        start += run.len();
+    }
+    words
+}
+
+/// Returns every range from an opening bracket to its closing one.
+fn brackets(text: &[u8]) -> Vec<Range<usize>> {
+    let mut open = Vec::new();
+    let mut pairs = Vec::new();
+    for (at, byte) in text.iter().enumerate() {
+        match byte {
+            b'{' | b'[' => open.push(at),
+            b'}' | b']' => pairs.extend(open.pop().map(|start| start..at + 1)),
+            _ => {}
+        }
+    }
+    pairs
 }
 
 fn once(rng: &mut SmallRng, bytes: &mut Vec<u8>, other: &[u8]) {

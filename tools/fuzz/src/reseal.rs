@@ -62,6 +62,19 @@ pub(crate) fn batch(bytes: &[u8], magic: u8) -> Vec<u8> {
     sealed
 }
 
+/// Corrects the CRC of every whole batch in a list.
+pub(crate) fn batch_list(mut bytes: &[u8]) -> Vec<u8> {
+    let mut sealed = Vec::new();
+    while let Some(length) = bytes.get(8..).and_then(<[u8]>::first_chunk)
+        && let Some((first, rest)) = bytes.split_at_checked(12 + u32::from_be_bytes(*length) as usize)
+    {
+        sealed.extend(batch(first, first.get(16).copied().unwrap_or_default()));
+        bytes = rest;
+    }
+    sealed.extend_from_slice(bytes);
+    sealed
+}
+
 /// Positions of the length and the checksums in a format of blocks.
 pub(crate) struct Block {
     /// First bytes of the format.

@@ -7,15 +7,19 @@
 mod batches;
 mod chunks;
 mod groups;
+mod http;
 mod kafka;
 mod logins;
 mod messages;
 mod metadata;
 mod peers;
 mod request_memory;
+mod schemas;
 mod shares;
 mod store;
 mod transactions;
+
+pub(crate) use schemas::example_schema;
 
 use crate::corpus::Input;
 
@@ -29,6 +33,8 @@ pub fn of(target: &str) -> Vec<Input> {
         .or_else(|| request_memory::of(target))
         .or_else(|| logins::of(target))
         .or_else(|| peers::of(target))
+        .or_else(|| schemas::of(target))
+        .or_else(|| http::of(target))
         .or_else(|| store::of(target))
         .or_else(|| transactions::of(target))
         .or_else(|| metadata::of(target))

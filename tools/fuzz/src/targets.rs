@@ -8,20 +8,29 @@ mod batches;
 pub(crate) mod calls;
 mod chunks;
 mod groups;
+mod http;
 mod kafka;
 mod logins;
 mod messages;
 mod metadata;
+mod mirror;
 mod peers;
+mod registry;
 pub mod request_memory;
+mod schemas;
+mod searches;
 mod store;
 mod transactions;
 
 use std::sync::LazyLock;
 
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_protocol::peer::{CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport};
+use ouzel_protocol::peer::{
+    CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport, SchemaLogPart,
+};
 use ouzel_protocol::{Codec, Magic};
+use ouzel_schemas::SchemaType;
+pub(crate) use schemas::encode;
 pub(crate) use store::{INCARNATION, SEGMENT};
 pub(crate) use transactions::write_record;
 
@@ -40,7 +49,7 @@ pub struct Target {
 
 /// Rounds of a target that only parses.
 const PARSE: u32 = 5_000;
-/// Rounds of a target that decompresses, or hashes a password.
+/// Rounds of a target that decompresses, hashes a password, or parses a schema.
 const INFLATE: u32 = 1_500;
 /// Rounds of a target that recovers a simulated disk.
 const RECOVER: u32 = 120;
@@ -134,7 +143,28 @@ const OTHERS: &[Target] = &[
     target("backup", backups::backup, PARSE),
     target("metadata-history", metadata::history, PARSE),
     target("metadata-command", metadata::command, PARSE),
+    target("schema-avro", |bytes| schemas::schema(SchemaType::Avro, bytes), INFLATE),
+    target("schema-json", |bytes| schemas::schema(SchemaType::Json, bytes), INFLATE),
+    target("schema-protobuf", |bytes| schemas::schema(SchemaType::Protobuf, bytes), INFLATE),
+    target("payload-avro", |bytes| schemas::payload(SchemaType::Avro, bytes), INFLATE),
+    target("payload-json", |bytes| schemas::payload(SchemaType::Json, bytes), INFLATE),
+    target("payload-protobuf", |bytes| schemas::payload(SchemaType::Protobuf, bytes), INFLATE),
+    target("schema-worker", schemas::worker, INFLATE),
+    target("registry-log", registry::log, PARSE),
+    target("registry-request", registry::request, PARSE),
+    target("peer-schema-log", peers::body::<SchemaLogPart>, PARSE),
+    target("http-produce", http::produce, PARSE),
+    target("http-webhook", http::webhook, PARSE),
+    target("record-filter", searches::filter, PARSE),
+    target("record-search", searches::search, PARSE),
+    target("mirror-batches", |bytes| both(mirror::fetched, bytes, &reseal::batch_list(bytes)), PARSE),
 ];
+
+/// Splits an input into its first line and the rest. Returns `None` unless that line is UTF-8.
+fn split_line(bytes: &[u8]) -> Option<(&str, &[u8])> {
+    let (line, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n')?);
+    Some((str::from_utf8(line).ok()?, &rest[1..]))
+}
 
 /// Returns the target with this name.
 pub fn find(name: &str) -> Option<&'static Target> {

@@ -1,5 +1,6 @@
 //! Runs the targets on stable: over the committed corpus, and over random mutations of it. `OUZEL_FUZZ_SEED` chooses
-//! other mutations, or those of a report. `OUZEL_FUZZ_TIMES` multiplies their number.
+//! other mutations, or those of a report. `OUZEL_FUZZ_TIMES` multiplies their number, and `OUZEL_FUZZ_TARGET` limits
+//! them to one target.
 
 use std::path::Path;
 
@@ -37,6 +38,11 @@ fn every_target_keeps_its_promises_on_the_corpus() {
 #[ignore = "slow: a long search"]
 fn every_target_keeps_its_promises_on_mutations_of_the_corpus() {
     let campaign = Campaign::from_environment();
+    if let Ok(name) = std::env::var("OUZEL_FUZZ_TARGET") {
+        let target = find(&name).unwrap_or_else(|| panic!("there is no target {name}"));
+        let accepted = harness::campaign(target, &inputs(target), campaign).unwrap_or_else(|failure| fail(&failure));
+        return println!("{name}: {accepted} of {} inputs were accepted", target.rounds * campaign.times);
+    }
     // Two threads, each with every second target. The two slowest targets simulate a disk, and are in different halves.
     std::thread::scope(|scope| {
         for half in 0..2 {

@@ -2,7 +2,7 @@
 //! stdout is either its result or the reason why it failed.
 
 use std::collections::HashMap;
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 use std::process::ExitCode;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -35,7 +35,8 @@ pub(super) enum Request {
 
 /// Handles the requests on stdin until it closes. Call it from `main`, in place of any other work.
 pub fn run_schema_worker() -> ExitCode {
-    let thread = confine().and_then(|()| std::thread::Builder::new().stack_size(STACK_BYTES).spawn(handle_requests));
+    let work = || handle_worker_requests(io::stdin().lock(), io::stdout().lock());
+    let thread = confine().and_then(|()| std::thread::Builder::new().stack_size(STACK_BYTES).spawn(work));
     match thread.map(|thread| thread.join()) {
         Ok(Ok(Ok(()))) => ExitCode::SUCCESS,
         _ => ExitCode::FAILURE,
@@ -52,12 +53,13 @@ fn confine() -> io::Result<()> {
     Ok(())
 }
 
-fn handle_requests() -> io::Result<()> {
+/// Handles requests in the calling thread, without any of the worker's limits. It is only public for `tools/fuzz`.
+#[doc(hidden)]
+pub fn handle_worker_requests(input: impl BufRead, mut output: impl Write) -> io::Result<()> {
     let mut loaded = HashMap::new();
-    let mut stdout = io::stdout().lock();
-    for line in io::stdin().lines() {
+    for line in input.lines() {
         let response = handle(&mut loaded, serde_json::from_str(&line?)?).map_err(|why| shortened(&why));
-        writeln!(stdout, "{}", serde_json::to_string(&response)?)?;
+        writeln!(output, "{}", serde_json::to_string(&response)?)?;
     }
     Ok(())
 }

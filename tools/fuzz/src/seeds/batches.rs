@@ -15,6 +15,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
         "batch-kafka2" => dialect(Dialect::Kafka2),
         "batch-native" => dialect(Dialect::Native),
         "batch-inspected" => inspected(),
+        "mirror-batches" => fetched(),
         "codec-gzip" => codec(Codec::Gzip),
         "codec-snappy" => codec(Codec::Snappy),
         "codec-lz4" => codec(Codec::Lz4),
@@ -31,6 +32,26 @@ fn dialect(dialect: Dialect) -> Vec<Vec<u8>> {
     numbered.set_producer(4711, 3, 17);
     batches.push(built(numbered));
     batches
+}
+
+/// Returns the records of fetch responses, with plain batches, and with transactions of producers 1 and 2.
+fn fetched() -> Vec<Vec<u8>> {
+    let placed = |base_offset: u64, producer: Option<i64>| {
+        let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
+        builder.push(TIMESTAMP, None, Some(b"a"), &[]);
+        builder.push(TIMESTAMP, None, Some(b"b"), &[]);
+        if let Some(id) = producer {
+            builder.set_producer(id, 0, 0);
+            builder.set_transactional();
+        }
+        [&base_offset.to_be_bytes()[..], &built(builder)[8..]].concat()
+    };
+    let (_, marker) = ouzel_protocol::Marker::FILLER.to_batch(ouzel_protocol::LeaderEpoch(0), TIMESTAMP);
+    let marker = [&8u64.to_be_bytes()[..], &marker[8..]].concat();
+    vec![
+        [placed(0, None), placed(2, None), placed(6, None)[..30].to_vec()].concat(),
+        [placed(2, Some(1)), placed(4, Some(2)), placed(6, Some(1)), marker].concat(),
+    ]
 }
 
 /// Returns uncompressed records. Two bytes come first: the codec that will compress the records, and their number.

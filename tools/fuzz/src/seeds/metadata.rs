@@ -3,6 +3,7 @@
 
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Record, Registration};
 use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::{MirrorChange, MirrorReport, MirrorSource};
 use ouzel_protocol::{ClusterId, DirectoryId, FeatureLevel, Incarnation, NodeId, Offset, TopicId};
 use ouzel_remote::{Backup, BackupLabel, PackId, PartitionBackup, Piece};
 
@@ -10,11 +11,13 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let (image, records) = lived();
     let (cluster, joined) = carry_out(cluster_commands());
     let (with_group, of_group) = carry_out(group_commands());
+    let (with_mirror, of_mirror) = carry_out(mirror_commands());
     Some(match target {
-        "metadata-record" => records.iter().chain(&joined).chain(&of_group).map(Record::encode).collect(),
-        "metadata-snapshot" => {
-            [MetadataImage::new(), image, cluster, with_group].iter().map(MetadataImage::encode_snapshot).collect()
-        }
+        "metadata-record" => [records, joined, of_group, of_mirror].iter().flatten().map(Record::encode).collect(),
+        "metadata-snapshot" => [MetadataImage::new(), image, cluster, with_group, with_mirror]
+            .iter()
+            .map(MetadataImage::encode_snapshot)
+            .collect(),
         "metadata-history" => {
             let next = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(3), shards: 1 };
             let next = image.propose(next).expect("a later start");
@@ -23,6 +26,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
                 length_prefixed([image.encode_snapshot(), next.encode()]),
                 length_prefixed(std::iter::once(Vec::new()).chain(joined.iter().map(Record::encode))),
                 length_prefixed(std::iter::once(Vec::new()).chain(of_group.iter().map(Record::encode))),
+                length_prefixed(std::iter::once(Vec::new()).chain(of_mirror.iter().map(Record::encode))),
             ]
         }
         "backup" => vec![backup(&image)],
@@ -99,6 +103,18 @@ fn group_commands() -> [Command; 2] {
     [
         Command::RaiseLevel { level: FeatureLevel::OLDEST },
         Command::AlterGroupSettings { group: "g".to_owned(), changes, holder: Holder::UNKNOWN },
+    ]
+}
+
+/// Returns the commands that create a mirror and store its report.
+fn mirror_commands() -> [Command; 4] {
+    let source = MirrorSource { cluster_id: "kafka".to_owned(), topic_id: TopicId(7) };
+    let report = MirrorReport { reported_ms: 2, synced_ms: 1, lag: 9, problems: Vec::new() };
+    [
+        Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 },
+        Command::RaiseLevel { level: FeatureLevel::V0_2 },
+        Command::alter_mirrors(MirrorChange::Create { name: "orders".to_owned(), partitions: 2, source }, 9, 2),
+        Command::alter_mirrors(MirrorChange::Report { reports: vec![(TopicId(9), report)] }, 9, 2),
     ]
 }
 
