@@ -8,8 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from harness.registry import Registry, label_of, labelled
 from harness.results import until
+from harness.sender import Sender
 
-from .sender import Sender, stored
+from .helpers import stored
 
 TOPIC = "events"
 

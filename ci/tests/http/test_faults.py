@@ -4,8 +4,9 @@ import random
 
 import pytest
 
+from harness.sender import Sender
+
 from .load import TOPIC, Records
-from .sender import Sender
 
 SENDERS_PER_NODE = 4
 # The requests that must succeed through each running node while another is down, and again after it has returned.

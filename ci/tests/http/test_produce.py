@@ -15,8 +15,9 @@ from harness.nodes import nodes_of
 from harness.registry import Registry
 from harness.results import WITHIN_S, until
 from harness.runbook import Section
+from harness.sender import BINARY, JSON, Sender
 
-from .sender import BINARY, JSON, Sender, response_on, stored, unfinished_request
+from .helpers import response_on, stored, unfinished_request
 
 pytestmark = pytest.mark.xdist_group("http-produce")
 

@@ -8,8 +8,9 @@ from harness.brokers import CHANGE_HEADERS
 from harness.registry import Registry, labelled
 from harness.results import until
 from harness.security.deployment import Deployment, basic, output_of, password_of
+from harness.sender import Sender
 
-from .sender import Sender, response_on, stored
+from .helpers import response_on, stored
 
 pytestmark = pytest.mark.xdist_group("http-security")
 

@@ -1,8 +1,7 @@
-"""A client of the produce calls, and a reader for what they have stored."""
+"""A client of the HTTP listener's produce calls."""
 
 import http.client
 import json
-import socket
 from typing import NamedTuple
 
 from harness.results import WITHIN_S
@@ -48,23 +47,3 @@ class Sender:
 
     def records(self, topic, *records, content_type=JSON):
         return self.call("POST", f"/topics/{topic}", json.dumps({"records": records}), {"Content-Type": content_type})
-
-
-def unfinished_request(node, topic, body_bytes, sent=b""):
-    """Returns a socket that has announced a body, and has only sent a part of it."""
-    host, port = node.http_listener.split(":")
-    connection = socket.create_connection((host, int(port)), WITHIN_S)
-    head = f"POST /topics/{topic}/record HTTP/1.1\r\nHost: {host}\r\nContent-Length: {body_bytes}\r\n\r\n"
-    connection.sendall(head.encode() + sent)
-    return connection
-
-
-def response_on(connection):
-    response = http.client.HTTPResponse(connection)
-    response.begin()
-    return Response(response.status, json.loads(response.read()), response.headers)
-
-
-def stored(broker, topic):
-    """Returns all records of a topic, in the JSON form of `ouzel consume`."""
-    return [json.loads(line) for line in broker.run("consume", topic, "-e", "--format", "json").splitlines()]
