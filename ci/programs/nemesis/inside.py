@@ -67,7 +67,7 @@ def main():
         memory_mib=job.memory_mib,
         shard_counts=[job.shards] if job.shards else machines.TINY_SHARDS if job.aged or job.soak else machines.SHARDS,
     )
-    if job.scenario == "registry":
+    if job.scenario == "registry" or job.soak:
         registry.prepare(cluster)
     shards = [node.shards for node in cluster.nodes]
     try:

@@ -15,7 +15,7 @@ from programs.nemesis.overlaps import planted as overlaps
 from programs.nemesis.queues import planted as queues
 from programs.nemesis.registry import planted as registry
 from programs.nemesis.runbooks import planted as planted_runbooks
-from programs.nemesis.soak import trends
+from programs.nemesis.soak import planted as soak
 from programs.nemesis.topic_restore import planted as topic_restore
 from programs.nemesis.transactions import planted as transactions
 
@@ -150,7 +150,7 @@ def judged(outcome):
         checks[f"slow-links, {check}"] = "caught"
         if [found for found, _ in slow_links.violations(*measurements)] != [check]:
             missed.append(Violation(f"slow-links, {check}", "not caught"))
-    parts = transactions, overlaps, backups, queues, trends, topic_restore, registry
+    parts = transactions, overlaps, backups, queues, soak, topic_restore, registry
     for check, fact, reason in (verdict for part in parts for verdict in part.verdicts()):
         checks[check] = fact
         if reason:

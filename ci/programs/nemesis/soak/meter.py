@@ -1,4 +1,4 @@
-"""Measures the nodes while no fault holds and no operator acts."""
+"""Measures the nodes and the copier while no fault holds and no operator acts."""
 
 import collections
 import contextlib
@@ -14,11 +14,16 @@ from programs.nemesis.soak import trends
 # Time in which the latencies of a sample are taken.
 WINDOW_S = 8
 MIB = 1 << 20
-PR_SET_THP_DISABLE = 41
+PR_SET_THP_DISABLE, TCP_LISTEN = 41, "0A"
 # The gauges that count time or offsets, and so grow by their nature.
 GROWING = re.compile(r".*(_seconds|_offset|_term|_topic_records|_topic_size_bytes|_remote_bytes)")
-# The gauges of the memory that a node fills on purpose, up to its budget.
-CACHES = ("ouzel_cache_bytes", "ouzel_cache_overhead_bytes", "ouzel_bucket_memory_bytes")
+# The series whose sum is each figure.
+COUNTERS = {
+    trends.HTTP_WRITES: r'ouzel_http_responses_total\{api="topics",status="200"\}',
+    trends.HTTP_REJECTIONS: r'ouzel_http_responses_total\{api="topics",status="4\d\d"\}',
+    trends.REGISTRY_REQUESTS: r'ouzel_http_responses_total\{api="registry",status="200"\}',
+    trends.IMPORTS: r'ouzel_requests_total\{protocol="native",api="import-many"\}',
+}
 # The link of a deleted file ends in " (deleted)", and so does not match.
 SEGMENT_FILE = re.compile(r".*/partitions/.*\.(segment|check)")
 
@@ -29,8 +34,10 @@ def disable_huge_pages():
         raise OSError("transparent huge pages cannot be disabled")
 
 
-def measure(nodes, at, directory):
-    """Returns a sample of each node that responds. Leaves its metrics, memory map and list of files in a directory."""
+def measure(nodes, stalled_bytes, at, directory):
+    """Returns a sample of each node that responds. Leaves its metrics, memory map and list of files in a directory.
+    `stalled_bytes` has what each node has sent to the stalling consumers.
+    """
     before, samples = {}, []
     for node in nodes:
         with contextlib.suppress(OSError):
@@ -42,11 +49,10 @@ def measure(nodes, at, directory):
             values = {trends.CPU: 100 * (node.cpu_s() - cpu_s) / (time.monotonic() - began)}
             page, process, sizes = node.get("/metrics")[1], pathlib.Path(f"/proc/{node.process.pid}"), file_sizes(node)
             values |= {name: p99_ms(earlier, page, api) for api, name in trends.LATENCIES.items()}
-            values |= gauges(page) | disk_use(node, sizes) | descriptors(process)
-            values |= count_by_kind(
-                trends.THREADS, names_in(process / "task", lambda task: (task / "comm").read_text().strip())
-            )
+            values |= gauges(page) | counters(page) | disk_use(node, sizes) | connections(node, process)
+            values |= descriptors(process) | threads(process) | children(process)
             values |= {
+                trends.STALLED_MIB: stalled_bytes[node.id] / MIB,
                 trends.MEMORY: node.memory_bytes() / MIB,
                 trends.HOST_LOAD: os.getloadavg()[0] / os.cpu_count(),
                 **memory_without_caches(node, page),
@@ -63,10 +69,20 @@ def measure(nodes, at, directory):
     return samples
 
 
+def measure_copier(copier, page, at, directory):
+    """Returns a sample of the copier. Leaves its page of metrics and its memory map in a directory."""
+    process = pathlib.Path(f"/proc/{copier.process.pid}")
+    values = gauges(page) | descriptors(process) | threads(process)
+    values |= {trends.MEMORY: copier.memory_bytes() / MIB, trends.COPIER_MEMORY: copier.memory_bytes("RssAnon") / MIB}
+    for kind, text in {"metrics": page, "smaps": (process / "smaps").read_text()}.items():
+        (directory / f"{trends.COPIER}-{at:05.0f}.{kind}").write_text(text)
+    return trends.Sample(at, trends.COPIER, copier.process.pid, values)
+
+
 def memory_without_caches(node, page):
     """Returns a node's live heap and anonymous memory in MiB, each without the caches on its page of metrics."""
     values = gauges(page)
-    cached = sum(values.get(name, 0) for name in CACHES)
+    cached = sum(values.get(name, 0) for name in trends.CACHES)
     return {
         trends.HEAP: (values["ouzel_heap_live_bytes"] - cached) / MIB,
         trends.ANONYMOUS: (node.memory_bytes("RssAnon") - cached) / MIB,
@@ -80,6 +96,40 @@ def descriptors(process):
     links = names_in(process / "fd", os.readlink)
     cached = set(filter(SEGMENT_FILE.fullmatch, links))
     return count_by_kind(trends.DESCRIPTORS, links) | {trends.OTHER_DESCRIPTORS: len(links) - len(cached)}
+
+
+def threads(process):
+    return count_by_kind(trends.THREADS, names_in(process / "task", lambda task: (task / "comm").read_text().strip()))
+
+
+def children(process):
+    """Returns the figures of all child processes together, such as the parser of schemas. Zombies count too."""
+    found = dict.fromkeys((trends.CHILDREN, trends.CHILD_MEMORY, trends.CHILD_DESCRIPTORS), 0)
+    for other in process.parent.glob("[0-9]*"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            status = dict(re.findall(r"(?m)^(PPid|RssAnon):\s+(\d+)", (other / "status").read_text(errors="replace")))
+            if status.get("PPid") == process.name:
+                found[trends.CHILDREN] += 1
+                found[trends.CHILD_MEMORY] += int(status.get("RssAnon", 0)) / 1024
+                found[trends.CHILD_DESCRIPTORS] += len(os.listdir(other / "fd"))
+    return found
+
+
+def connections(node, process):
+    """Returns the open connections of each listener, and the bytes that wait in them. The node has no gauge for those
+    of its HTTP listener, but its network namespace has no other process.
+    """
+    addresses = {"kafka": node.bootstrap, "admin": node.admin, "http": node.http_listener}
+    listeners = {int(address.rpartition(":")[2]): name for name, address in addresses.items()}
+    found = {f"{figure}: {name}": 0 for figure in (trends.CONNECTIONS, trends.UNSENT) for name in addresses}
+    for line in (process / "net/tcp").read_text().splitlines()[1:]:
+        _, local, _, state, queues, _, _, _, _, inode, *_ = line.split()
+        name = listeners.get(int(local.partition(":")[2], 16))
+        # A socket that the process has closed has no inode.
+        if name and state != TCP_LISTEN and inode != "0":
+            found[f"{trends.CONNECTIONS}: {name}"] += 1
+            found[f"{trends.UNSENT}: {name}"] += int(queues.partition(":")[0], 16)
+    return found
 
 
 def names_in(directory, name_of):
@@ -125,13 +175,17 @@ def kind_of(path):
 
 
 def gauges(page):
-    """Returns the sum of each gauge. Only the labels `kind` and `table` stay apart."""
+    """Returns the sum of each gauge. Only the labels `kind`, `table` and `protocol` stay apart."""
     names = {name for name in re.findall(r"(?m)^# TYPE (\w+) gauge", page) if not GROWING.fullmatch(name)}
     sums = collections.Counter()
     for name, labels, value in re.findall(r"(?m)^(\w+)(\{.*\})? (\S+)$", page):
         if name in names:
-            sums[" ".join([name, *re.findall(r'\b(?:kind|table)="(.*?)"', labels)])] += float(value)
+            sums[" ".join([name, *re.findall(r'\b(?:kind|table|protocol)="(.*?)"', labels)])] += float(value)
     return dict(sums)
+
+
+def counters(page):
+    return {name: sum(map(float, re.findall(rf"(?m)^{series} (\S+)$", page))) for name, series in COUNTERS.items()}
 
 
 def p99_ms(earlier, later, api):

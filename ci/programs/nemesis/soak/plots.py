@@ -4,21 +4,39 @@ import collections
 import math
 from html import escape
 
+from programs.nemesis.soak.trends import COPIER, name_of
+
 # The sizes of a plot and its margins, in pixels.
 WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 630, 220, 85, 25, 32, 26
 COLOURS = ["#4c78c8", "#d6403a", "#2e9a58", "#e0a030", "#9560c0"]
+COPIER_COLOUR = "#777777"
 TICKS_MAX = 6
 
 
 def html(trends, seconds):
     nodes = " ".join(
-        f'<b style="color: {colour_of(node)}">node {node}</b>'
-        for node in sorted({sample.node for sample in trends.samples})
+        f'<b style="color: {colour_of(node)}">{name_of(node)}</b>'
+        for node in sorted({sample.node for sample in trends.samples}, key=str)
     )
     return (
-        f"<p>{nodes}. A bold line is a node that never restarts. A gap is a restart. Each sample is from the time between two rounds.</p>"
+        f"<p>{nodes}. A bold line is a process that never restarts. A gap is a restart. Each sample is from the time between two rounds.</p>"
         f'<div class="plots">{"".join(Plot(trends, name, seconds).svg() for name in trends.names())}</div>'
     )
+
+
+def picture(trends, names, seconds):
+    """Returns an SVG file with the plots of these figures in two columns."""
+    width, height = 2 * WIDTH, HEIGHT * math.ceil(len(names) / 2)
+    lines = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" font-family="sans-serif" font-size="13">',
+        "<style>line{stroke:#ccc}polyline{fill:none;stroke-linecap:round;stroke-linejoin:round}</style>",
+        f'<rect width="{width}" height="{height}" fill="white"/>',
+    ]
+    for number, name in enumerate(names):
+        row, column = divmod(number, 2)
+        plot = Plot(trends, name, seconds)
+        lines += [f'<g transform="translate({column * WIDTH},{row * HEIGHT})">', *plot.axes(), *plot.curves(), "</g>"]
+    return "\n".join([*lines, "</svg>\n"])
 
 
 class Plot:
@@ -64,4 +82,4 @@ def ticks(highest):
 
 
 def colour_of(node):
-    return COLOURS[(node - 1) % len(COLOURS)]
+    return COPIER_COLOUR if node == COPIER else COLOURS[(node - 1) % len(COLOURS)]

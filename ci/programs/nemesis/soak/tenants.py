@@ -6,17 +6,18 @@ import collections
 import concurrent.futures
 import contextlib
 import dataclasses
+import functools
 import itertools
 import os
 import random
 import re
 import subprocess
-import threading
 
 from harness import brokers, logins, queues, schemas, wire
 from harness.group_host import SESSION_MS
 from harness.results import until
 from programs.nemesis import load, probes
+from programs.nemesis.soak import threads
 
 PREFIX = "tenant-"
 # The records of one visit exceed the quota.
@@ -38,23 +39,15 @@ class Tenants:
     @contextlib.contextmanager
     def under_load(self):
         """Runs short-lived clients during the block. Afterwards no tenant is left."""
-        ending = threading.Event()
-
-        def repeat(visit):
-            while not ending.wait(TURN_S):
-                if login := self.login:
-                    visit(login, f"{login.user}.{next(self.numbers)}")
-
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            threads = [pool.submit(repeat, visit) for visit in (self.run_commands, self.send_requests)]
-            try:
-                yield
-            finally:
-                ending.set()
+        visits = [functools.partial(self.visit, client) for client in (self.run_commands, self.send_requests)]
+        with threads.repeating(self.run.history, TURN_S, *visits):
+            yield
         with self.run.judging_anyway():
-            for thread in threads:
-                thread.result()
             self.judge()
+
+    def visit(self, client):
+        if login := self.login:
+            client(login, f"{login.user}.{next(self.numbers)}")
 
     def fill_internal_topics(self):
         """Gives most internal partitions their first segment. With the usual churn, that would take most of the run."""
@@ -98,6 +91,7 @@ class Tenants:
     def dismiss(self):
         login, self.login = self.login, None
         if login:
+            self.run.senders.judge(login.user)
             self.operate("topic", "delete", login.user)
             self.operate("user", "delete", login.user)
             self.operate("acl", "delete", "--user", login.user)

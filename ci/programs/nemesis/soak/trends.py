@@ -4,22 +4,40 @@ Caches and tables fill in the first quarter of a run. A figure *grows* if its me
 """
 
 import collections
+import itertools
 import statistics
 from dataclasses import dataclass
 
 from programs.nemesis.history import Violation
 
-CHECKS = {"leaks": "memory, descriptors, threads and disk use level off on the nodes that never restart"}
+CHECKS = {"leaks": "memory, descriptors, threads and disk use level off in the processes that never restart"}
+# The nodes that never restart, and the name that the copier's samples have instead of a node's id.
+VETERAN_IDS, COPIER = (1, 2), "copier"
+# The gauges of the memory that a node fills on purpose, up to its budget.
+CACHES = ("ouzel_cache_bytes", "ouzel_cache_overhead_bytes", "ouzel_bucket_memory_bytes")
+REGISTRY = "ouzel_registry_bytes"
 MEMORY, ANONYMOUS = "resident memory, MiB", "anonymous memory without the caches, MiB"
 HEAP = "live heap without the caches, MiB"
 DESCRIPTORS, OTHER_DESCRIPTORS = "descriptors", "descriptors without open segments"
 THREADS, DISK, FILES = "threads", "disk use, MiB", "files"
+CHILDREN, CHILD_MEMORY = "child processes", "anonymous memory of child processes, MiB"
+CHILD_DESCRIPTORS, COPIER_MEMORY = "descriptors of child processes", "anonymous memory of the copier, MiB"
+CONNECTIONS, UNSENT = "connections", "unsent bytes in sockets"
+# These figures count from the start, so they rise for as long as a node serves that traffic.
+HTTP_WRITES, HTTP_REJECTIONS, REGISTRY_REQUESTS, IMPORTS, STALLED_MIB = SERVED = (
+    "served: produce requests over HTTP",
+    "served: rejected requests over HTTP",
+    "served: requests to the registry",
+    "served: imports of the copier",
+    "served: MiB for stalling consumers",
+)
 CPU, HOST_LOAD = "CPU, % of a core", "load average of the host, for each core"
 LATENCIES = {api: f"p99 of {api}, ms" for api in ("Produce", "OffsetCommit", "ShareAcknowledge")}
 # The growth from the second quarter to the fourth that counts as a leak. Moves of partitions cause smaller ones.
 # Anonymous memory is there for leaks outside Rust's heap. It includes the allocator's free memory, so it gets more
 # room.
 LEAKS = {HEAP: 16, ANONYMOUS: 64, OTHER_DESCRIPTORS: 40, THREADS: 4, DISK: 64, FILES: 200}
+LEAKS |= {CHILDREN: 2, CHILD_MEMORY: 16, CHILD_DESCRIPTORS: 40, COPIER_MEMORY: 16}
 # The report shows any other figure if it grows by this share.
 SHOWN_SHARE = 0.1
 QUARTERS = 4
@@ -30,22 +48,39 @@ Sample = collections.namedtuple("Sample", "at node pid values")
 @dataclass
 class Trends:
     samples: list
-    # The ids of the nodes that never restart.
+    # The ids of the nodes that never restart, and the copier.
     veterans: list
 
     def violations(self):
         for node in self.veterans:
-            if not self.medians(node, HEAP):
-                yield Violation("leaks", f"node {node} has fewer than {QUARTERS} samples; give the run more --minutes")
-            if len({sample.pid for sample in self.samples if sample.node == node}) > 1:
-                yield Violation("leaks", f"node {node} has restarted, which may hide a leak")
+            process, pids = name_of(node), [sample.pid for sample in self.samples if sample.node == node]
+            if len(pids) < QUARTERS:
+                yield Violation("leaks", f"{process} has fewer than {QUARTERS} samples")
+            if len(set(pids)) > 1:
+                yield Violation("leaks", f"{process} has restarted, which may hide a leak")
             for name, limit in LEAKS.items():
                 if (growth := self.growth(node, name)) > limit:
-                    yield Violation("leaks", f"node {node}, {name}: grows by {growth:.0f} in half of the run")
+                    yield Violation("leaks", f"{process}, {name}: grows by {growth:.0f} in half of the run")
+
+    def idleness(self):
+        """Yields a violation for each kind of traffic that a veteran has not kept serving, and so could not leak by."""
+        for node, name in itertools.product(self.veterans, SERVED):
+            if node != COPIER and not self.growth(node, name):
+                yield Violation("coverage", f"node {node}, {name}: stops rising, with {self.medians(node, name)}")
 
     def names(self):
         """Returns the figures of the report: the usual ones, and all that grow."""
-        usual = [MEMORY, DESCRIPTORS, *LEAKS, CPU, *LATENCIES.values(), HOST_LOAD]
+        usual = [
+            MEMORY,
+            DESCRIPTORS,
+            *LEAKS,
+            REGISTRY,
+            f"{CONNECTIONS}: http",
+            *SERVED,
+            CPU,
+            *LATENCIES.values(),
+            HOST_LOAD,
+        ]
         others = sorted({name for sample in self.samples for name in sample.values} - {*usual})
         return usual + [name for name in others if any(self.is_shown(node, name) for node in self.veterans)]
 
@@ -78,15 +113,5 @@ class Trends:
         return list(map(statistics.median, quarters)) if all(quarters) else []
 
 
-def verdicts():
-    """Yields the name of a check of the scenario `planted`, its fact, and the reason why it fails or an empty text."""
-    for case, mib_at, is_leak in (
-        ("a cache fills", lambda at: min(at, 15) * 10, False),
-        ("a MiB is lost each minute", lambda at: at, True),
-    ):
-        found = list(Trends([Sample(60 * at, 1, 1, {HEAP: mib_at(at)}) for at in range(60)], [1]).violations())
-        yield (
-            f"leaks: {case}",
-            "caught" if is_leak else "passes",
-            "" if bool(found) == is_leak else f"the check has found {found}",
-        )
+def name_of(node):
+    return "the copier" if node == COPIER else f"node {node}"
