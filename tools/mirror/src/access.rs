@@ -22,7 +22,6 @@ use crate::copier::Copier;
 use crate::error::MirrorError;
 use crate::groups::read_groups;
 use crate::selection::{INTERNAL_PREFIX, INTERNAL_TOPICS, Selection, is_internal};
-use crate::topics::follows_source;
 
 /// The most ACLs that we accept from a source, which is as many as a cluster can store.
 const SOURCE_ACL_COUNT_MAX: usize = 40_000;
@@ -131,7 +130,7 @@ async fn copy_acls(mut wanted: BTreeSet<AclBinding>, copier: &Copier) -> Result<
 async fn own_resources(copier: &Copier) -> Result<Vec<(ResourceType, String)>, MirrorError> {
     let mut topics = BTreeSet::from_iter(copier.admin.list_topics().await?.into_iter().map(|(name, ..)| name));
     topics.retain(|name| !is_internal(name));
-    for mirror in copier.admin.mirrors().await?.iter().filter(|mirror| follows_source(copier, mirror)) {
+    for mirror in copier.admin.mirrors().await?.iter().filter(|mirror| copier.follows(mirror)) {
         topics.remove(&mirror.name);
     }
 

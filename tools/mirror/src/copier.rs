@@ -154,6 +154,12 @@ impl Copier {
         Ok(())
     }
 
+    /// Returns whether a topic is still a mirror, and of this copier's source rather than another one.
+    pub(crate) fn follows(&self, mirror: &MirrorDescription) -> bool {
+        let state = &mirror.state;
+        state.phase != MirrorPhase::Promoted && self.source_ids.borrow().contains(&state.source.cluster_id)
+    }
+
     /// Forgets how far a partition was copied if it has since lost records here, for example in a rescue. While its
     /// source is idle, no failed import would show that.
     pub(crate) async fn check_mirror_ends(&self) -> Result<(), MirrorError> {

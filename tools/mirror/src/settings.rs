@@ -13,7 +13,6 @@ use crate::copier::Copier;
 use crate::endpoint::Endpoint;
 use crate::error::MirrorError;
 use crate::reports;
-use crate::topics::follows_source;
 
 /// The settings that belong to a cluster rather than to its topics. The source must not choose our durability, our
 /// backups or what we keep in the bucket. `write.caching` is another name for a lower `ouzel.durability`.
@@ -34,7 +33,7 @@ impl CurrentMirrors {
     async fn contains(&mut self, copier: &Copier, topic: &str) -> Result<bool, MirrorError> {
         if self.read_at.is_none_or(|at| at.elapsed() >= MIRRORS_AGE_MAX) {
             let mirrors = copier.admin.mirrors().await?.into_iter();
-            self.names = mirrors.filter(|mirror| follows_source(copier, mirror)).map(|mirror| mirror.name).collect();
+            self.names = mirrors.filter(|mirror| copier.follows(mirror)).map(|mirror| mirror.name).collect();
             self.read_at = Some(Instant::now());
         }
         Ok(self.names.contains(topic))

@@ -75,11 +75,6 @@ pub(crate) async fn mirrors(copier: &Copier) -> Result<Vec<MirrorDescription>, M
     Ok(mirrors)
 }
 
-/// Returns whether a topic is still a mirror, and of this copier's source rather than another one.
-pub(crate) fn follows_source(copier: &Copier, mirror: &MirrorDescription) -> bool {
-    mirror.state.phase != MirrorPhase::Promoted && copier.source_ids.borrow().contains(&mirror.state.source.cluster_id)
-}
-
 /// Creates the missing mirrors. Returns the topics for which the broker refuses, each with its reason.
 async fn create_mirrors(copier: &Copier, source: &Catalog) -> Result<BTreeMap<String, String>, MirrorError> {
     let target = Rc::clone(&copier.target_catalog.borrow());

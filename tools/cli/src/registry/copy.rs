@@ -16,22 +16,12 @@ use ouzel_schemas::Mode;
 use ouzel_schemas::api::SchemaRequest;
 use tokio::sync::watch;
 
+pub(crate) use self::plan::CopyOptions;
 use self::plan::{Plan, SettingsChange, VersionKey};
 pub(crate) use self::report::CopyReport;
 use self::report::NotCopied;
 use super::client::Registry;
 use super::import_mode::ImportMode;
-
-/// The choices of the user.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CopyOptions {
-    /// Only report what would be changed.
-    pub(crate) dry_run: bool,
-    /// Import ids that the target has skipped after a restore, and change subjects that have no version in common.
-    pub(crate) force: bool,
-    /// Copy schemas without their rule sets and metadata, instead of refusing them.
-    pub(crate) drop_rules: bool,
-}
 
 /// The error of a copy that was told to stop, and has restored the target's mode.
 #[derive(Debug, thiserror::Error)]

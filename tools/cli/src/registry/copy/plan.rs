@@ -12,7 +12,6 @@ use ouzel_protocol::units::counted;
 use ouzel_schemas::api::{SchemaRequest, SchemaResponse, is_blank};
 use ouzel_schemas::{Mode, Reason, Reference, SchemaId, Sources, Version, Worker, lookup};
 
-use super::CopyOptions;
 use super::report::{CopyReport, NotCopied};
 use crate::registry::client::{Registry, Settings, VersionChoice, VersionState, segment};
 use crate::shell::shell_word;
@@ -26,6 +25,17 @@ const HAS_RULES: &str = "it has a rule set or metadata, which cannot be copied; 
                          example to encrypt fields, add --drop-rules";
 const IS_FOREIGN: &str = "the target has a subject with this name, but none of its versions is one of the source's; if \
                           it is the same subject, run `ouzel schema copy` with --force";
+
+/// The choices of the user.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CopyOptions {
+    /// Only report what would be changed.
+    pub(crate) dry_run: bool,
+    /// Import ids that the target has skipped after a restore, and change subjects that have no version in common.
+    pub(crate) force: bool,
+    /// Copy schemas without their rule sets and metadata, instead of refusing them.
+    pub(crate) drop_rules: bool,
+}
 
 /// The changes to the target, in the order in which they have to be made.
 #[derive(Default)]
