@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ouzel_protocol::{
-    ClusterId, DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId,
-    ReplicaId, SetId, ShardIndex,
+    ClusterId, DirectoryId, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId,
+    ShardIndex,
 };
 
 use super::{Member, MetadataImage, NodeState, Partition, Pin, Registration, ReplicaSet, TierStep};
@@ -59,10 +59,9 @@ impl MetadataImage {
         let skipped = term_max.saturating_add(SKIPPED_UNCLEAN_ELECTION_COUNT * SKIPPED_EPOCH_COUNT);
         let raised = |epoch, max| far_above(epoch, skipped, max);
         let unstarted = NodeState { incarnation: Incarnation(0), shards: 1 };
-        let level = FeatureLevel::newest();
         let mut next = Self {
             version: MetadataVersion(version.0 + 1),
-            raised_level: (level > FeatureLevel::OLDEST).then_some(level),
+            raised_level: self.raised_level,
             cluster_id: Some(cluster_id),
             next_partition_id: self.next_partition_id.saturating_add(SKIPPED_ID_COUNT).min(PARTITION_ID_MAX),
             first_leader_epoch: raised(self.first_leader_epoch, FIRST_LEADER_EPOCH_MAX.0),
