@@ -61,6 +61,10 @@ async fn describe(connection: &NativeConnection, mut request: Request) {
         let code = ErrorCode::NotController;
         return connection.refuse(&request.header, code, code.message(), request.resources);
     }
+    // Every command begins with this request, so it fails before it has started any work.
+    if let Err(error) = check_level(&connection.state) {
+        return connection.refuse(&request.header, error.code, &error.message, request.resources);
+    }
 
     match visible_mirrors(connection, &mut request.resources.work).await {
         Ok(mirrors) => respond(connection, request, Ok(DescribeMirrorsResponse { mirrors })),
@@ -112,11 +116,7 @@ async fn alter(connection: &NativeConnection, mirror_change: MirrorChange) -> Ca
 async fn group(connection: &NativeConnection, request: MirrorGroupRequest) -> CallResult<MirrorGroupResponse> {
     check_topic_count(request.topics.len())?;
     // The coordinator may be on a node that doesn't know this call yet.
-    let level = connection.state.topics.image().level();
-    if level < FeatureLevel::V0_2 {
-        let refusal = MetadataError::LevelTooLow { needed: FeatureLevel::V0_2, level };
-        return Err(CallError::new(ErrorCode::PolicyViolation, refusal));
-    }
+    check_level(&connection.state)?;
 
     let holder = requester(connection).holder;
     Ok(MirrorGroupResponse { outcome: connection.services.groups.mirror(request, holder).await? })
@@ -130,6 +130,15 @@ async fn import_many(state: &ShardState, request: ImportManyRequest) -> ImportMa
         Err(error) => ImportResult { error: error.code, message: error.message, response: None },
     });
     ImportManyResponse { results: results.collect() }
+}
+
+fn check_level(state: &ShardState) -> CallResult<()> {
+    let level = state.topics.image().level();
+    if level < FeatureLevel::V0_2 {
+        let refusal = MetadataError::LevelTooLow { needed: FeatureLevel::V0_2, level };
+        return Err(CallError::new(ErrorCode::PolicyViolation, refusal));
+    }
+    Ok(())
 }
 
 fn check_topic_count(count: usize) -> CallResult<()> {
