@@ -120,7 +120,7 @@ def main():
     print(f"changed since {revision[:9]}: {packages or 'no crate'}")
     if left_out:
         print(f"left out: {' '.join(left_out)} (see ci/quick --help)")
-    if changed & {"Cargo.toml", "Cargo.lock", "rust-toolchain.toml"}:
+    if changed & {"Cargo.toml", "Cargo.lock", "rust-toolchain.toml", ".cargo/config.toml"}:
         print("dependencies or the toolchain changed as well: run ci/test for the other crates")
     if asked.list:
         print(*map(shlex.join, checks), sep="\n")

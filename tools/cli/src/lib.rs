@@ -68,6 +68,10 @@ static ALLOCATOR: MeteredAllocator<MappingAllocator<mimalloc::MiMalloc>> =
 pub fn main() -> ExitCode {
     ouzel_runtime::map_large_c_blocks();
     let words: Vec<_> = std::env::args_os().collect();
+    // Parsing the arguments would already touch several huge pages.
+    if words.get(1).is_some_and(|word| word == "serve") {
+        ouzel_runtime::defer_huge_pages();
+    }
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
         return completions::print_names(Cli::command(), &words[1..]);
     }
@@ -141,5 +145,21 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Completions(args) => completions::run(&args, Cli::command(), cli.global.json),
         Command::Man(args) => man::run(&args, Cli::command(), cli.global.json),
         Command::Kubernetes(command) => kubernetes::run(&command),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_runtime::{ALIGN, AlignedBuf};
+
+    /// This fails if the setting in `.cargo/config.toml` no longer reaches mimalloc.
+    #[test]
+    fn the_allocator_wastes_no_memory_to_align_a_block() {
+        let blocks = Vec::from_iter((0..256).map(|_| AlignedBuf::zeroed(ALIGN)));
+        let mut addresses = Vec::from_iter(blocks.iter().map(|block| block.as_ptr().addr()));
+        addresses.sort_unstable();
+
+        let adjacent_count = addresses.windows(2).filter(|pair| pair[1] - pair[0] == ALIGN).count();
+        assert!(adjacent_count > blocks.len() / 2, "only {adjacent_count} blocks directly follow another one");
     }
 }
