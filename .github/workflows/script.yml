@@ -26,6 +26,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+          # The upgrade tests build the previous release from its commit.
+          fetch-depth: 0
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version

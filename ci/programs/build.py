@@ -3,11 +3,12 @@
 dev      all programs, examples and tests, without optimizing the test programs
 release  the binary that people install, and ouzel-next, to which the tests upgrade it
 clients  Kafka's clients and tools, pytest and cargo-nextest
+previous the previous release, from its commit, for the upgrade tests
 """
 
 import os
 
-from harness import command, dependencies, install
+from harness import command, dependencies, install, releases
 from harness.hosts import transactors
 
 RUSTC_WRAPPER = os.path.join(command.ROOT, "ci", "programs", "rustc-wrapper")
@@ -55,4 +56,4 @@ def clients():
     installed.go()
 
 
-BUILDS = {"dev": dev, "release": release, "clients": clients}
+BUILDS = {"dev": dev, "release": release, "clients": clients, "previous": releases.previous}

@@ -40,17 +40,20 @@ restore data. The seed selects them, and every replica is checked after each one
   remove-kept, copy-over    a node starts on its backup, and kept-* is removed; the backup is copied over its directory
   restore-all, recover      all nodes are restored from copies; two nodes are lost, and `cluster recover` runs on the rest
 
-With --serial, one fault follows the other, so progress is judged during each. The next five options imply it.
+With --serial, one fault follows the other, so progress is judged during each. The next six options imply it.
 With --moves, each fault meets a change: a node joins, is drained, removed or in maintenance, or a topic is reassigned.
 With --traffic, the partitions of one node also get far more reads than the others, so the cluster moves them by itself.
 With --early-acks, the topics have ouzel.durability=replicated, and stop-all (SIGTERM of all nodes) replaces kill-all.
 With --upgrade, one node gets ouzel-next before each fault, and at last the cluster is raised to its test-only level.
+With --upgrade-from, the nodes begin with the previous release, so the first faults hit two different programs.
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
 
 The scenario topic-restore has its own load and faults. It restores a deleted topic, replaces one that the clients have
 created again, and kills a node before a deletion and during a restore.
 The scenario registry has twenty clients of the schema registry as its load, and each fault of its own list once.
+The scenario upgrade has no faults. It follows the upgrade guide on three secure nodes of the previous release, under
+the load of --transactions, and rolls one node back on the way.
 
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five
 minutes takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
@@ -69,7 +72,7 @@ import subprocess
 import sys
 import threading
 
-from harness import command, install, vdisk
+from harness import command, install, releases, vdisk
 from harness.hosts import transactors
 from harness.network import UNSHARE
 from harness.results import Results, table
@@ -85,9 +88,11 @@ SCENARIOS = {
     "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
     "topic-restore": "deletes and restores topics while their producers, consumers and workers keep running",
     "registry": "registers, looks up and deletes schemas at every node during kills, pauses and cuts",
+    "upgrade": "upgrades the previous release as the guide says, with a rollback, and restores its backup",
     "planted": "breaks each rule on purpose, and passes if the checks notice",
 }
 WITH_FAULTS = ("overlaps", "serial")
+PREVIOUS_RELEASE = "previous"
 PROGRAMS = [
     "nft:nftables",
     "ip:iproute2",
@@ -169,9 +174,10 @@ def arguments():
     parser.add_argument("--upgrade", action="store_true", help="upgrade the nodes to ouzel-next between faults")
     parser.add_argument(
         "--upgrade-from",
-        type=os.path.abspath,
+        nargs="?",
+        const=PREVIOUS_RELEASE,
         metavar="BINARY",
-        help="start the nodes with this earlier build; implies --upgrade",
+        help="start the nodes with this earlier build (default: the previous release); implies --upgrade",
     )
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument(
@@ -198,6 +204,11 @@ def arguments():
             report=os.path.join(command.TARGET, "soak.html"),
         )
     asked = parser.parse_args()
+    if asked.scenario == "upgrade":
+        asked.upgrade_from = asked.upgrade_from or PREVIOUS_RELEASE
+        asked.secure = asked.transactions = True
+        if not asked.has_bucket:
+            parser.error("the scenario upgrade needs a bucket")
     asked.moves |= asked.traffic
     asked.upgrade |= bool(asked.upgrade_from)
     asked.scenario = asked.scenario or (
@@ -208,7 +219,7 @@ def arguments():
         parser.error("the scenario topic-restore needs a bucket, and does not work with --secure")
     if asked.scenario == "registry" and asked.secure:
         parser.error("the scenario registry does not work with --secure")
-    asked.has_bucket &= asked.scenario in (*WITH_FAULTS, "topic-restore")
+    asked.has_bucket &= asked.scenario in (*WITH_FAULTS, "topic-restore", "upgrade")
     if not asked.has_bucket and bucket.FAULTS.keys() & (asked.faults or []):
         parser.error("this run has no bucket that could fail")
     possible = [kind for kind in faults.FAULTS if asked.has_bucket or kind not in bucket.FAULTS]
@@ -239,10 +250,10 @@ def arguments():
         parser.error("--shards needs a scenario with faults, and does not work with --aged or --soak")
     if unknown := set(asked.faults) - {*faults.FAULTS, *MISTAKES}:
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS | MISTAKES)}")
-    if asked.transactions and (asked.upgrade or asked.scenario not in (*WITH_FAULTS, "planted")):
-        parser.error("transactions work neither with --upgrade nor with a scenario that measures")
+    if asked.transactions and asked.scenario not in (*WITH_FAULTS, "upgrade", "planted"):
+        parser.error(f"the scenario {asked.scenario} does not work with --transactions")
     # The scenario `planted` always has its histories of transactions, and needs no such clients.
-    asked.transactions &= asked.scenario in WITH_FAULTS
+    asked.transactions &= asked.scenario != "planted"
     asked.moves |= asked.transactions
     if asked.scenario == "planted" and asked.nodes not in (None, [3]):
         parser.error("the planted faults need three nodes")
@@ -274,13 +285,10 @@ def main():
         return results.end()
     try:
         prepare(asked.transactions)
+        binary, next_binary = binaries(asked)
     except install.Unavailable as why:
         results.fail(why)
         return results.end()
-    binary, next_binary = (
-        asked.upgrade_from or command.ouzel(asked.profile),
-        asked.upgrade and command.ouzel_next(asked.profile),
-    )
     transactor = asked.transactions and command.built("ouzel-bench", "transactor", asked.profile, "example")
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
@@ -328,6 +336,17 @@ def main():
             page.write(asked.report, outcomes)
             print(f"report: {asked.report}")
     return results.end()
+
+
+def binaries(asked):
+    """Returns the binary that the nodes start with, and the one that they are upgraded to, if any."""
+    if not asked.upgrade_from:
+        return command.ouzel(asked.profile), asked.upgrade and command.ouzel_next(asked.profile)
+
+    is_release = asked.upgrade_from == PREVIOUS_RELEASE
+    earlier = releases.previous().binary if is_release else os.path.abspath(asked.upgrade_from)
+    # Only ouzel-next is sure to have a higher feature level than any earlier build.
+    return earlier, command.ouzel(asked.profile) if asked.scenario == "upgrade" else command.ouzel_next(asked.profile)
 
 
 def prepare(has_transactions):

@@ -2,6 +2,7 @@
 reads its `Job` from there, and leaves its `Outcome` there.
 """
 
+import math
 import os
 import pickle
 import random
@@ -21,6 +22,7 @@ from programs.nemesis import (
     silent_leader,
     slow_links,
     traffic,
+    upgrade,
 )
 from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
@@ -98,9 +100,11 @@ def play(job, cluster, directory):
     if job.scenario == "overlaps":
         kind = soak.Run if job.soak else mistakes.Run if kinds.MISTAKES.keys() & job.faults else overlaps.Run
         one = kind(*parts, job.transactor, job.stream, job.aged)
+    elif job.scenario == "upgrade":
+        one = upgrade.Run(*parts, job.transactor, job.next_binary)
     else:
         one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
-    if job.scenario in WITH_FAULTS:
+    if job.scenario in (*WITH_FAULTS, "upgrade"):
         one.add_queues()
     if job.early_acks:
         one.acknowledge_early()
@@ -112,6 +116,8 @@ def play(job, cluster, directory):
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     if job.has_procedures:
         one.runbooks, one.checks = Operator(one, job.procedures), one.checks | runbooks.CHECKS
+    if job.scenario == "upgrade":
+        return one.play([], math.inf, 0, has_moves=False)
     if job.next_binary:
         one.upgrade_to(job.next_binary)
     return (

@@ -3,6 +3,7 @@
 import pytest
 
 from harness import command, namespaces, network, nodes
+from harness.hosted import HostedCluster
 from harness.results import until
 from harness.runbook import Section
 from tests.elastic.operation import ENDED_WITHIN_S, Operation
@@ -43,28 +44,6 @@ def test_an_upgrade_does_not_call_a_node_behind_a_cut_link_down(testbed, binary,
 
     assert command.prepared("install_programs", "nft:nftables")
     namespaces.isolated(upgrade_with_cut_link)
-
-
-class HostedNode(nodes.Node):
-    """A node in a network namespace of its own."""
-
-    def __init__(self, binary, directory, earlier):
-        super().__init__(binary, directory, earlier)
-        self.interface = network.Interface(self.id, directory)
-        self.ip = self.interface.ip
-        self.admin, self.native, self.peer = (f"{self.ip}:{port}" for port in (9191, 9192, 9492))
-        self.join(earlier)
-
-    @property
-    def bootstrap(self):
-        return f"{self.ip}:{self.port}"
-
-    def command(self):
-        return [*self.interface.enter, *super().command(), "--advertise", self.ip, "--insecure"]
-
-
-class HostedCluster(nodes.Cluster):
-    node_kind = HostedNode
 
 
 class Upgrade(Operation):

@@ -167,14 +167,23 @@ def test_nodes_are_drained_balanced_and_removed(cluster):
 def test_a_cluster_is_upgraded(new_cluster, next_binary):
     cluster = new_cluster.open()
 
+    def install(node, binary, steps):
+        steps.run(node)
+        node.end(is_clean=True)
+        node.binary = binary
+        node.spawn()
+        steps.run(node)
+        cluster.application.expect_progress()
+
+    first = cluster.nodes[0]
+    with Section(UPGRADES, "Give each node the new binary") as steps:
+        install(first, next_binary, steps)
+    with Section(UPGRADES, "Roll back") as steps:
+        install(first, cluster.binary, steps)
+
     for node in cluster.nodes:
         with Section(UPGRADES, "Give each node the new binary") as steps:
-            steps.run(node)
-            node.end(is_clean=True)
-            node.binary = next_binary
-            node.spawn()
-            steps.run(node)
-        cluster.application.expect_progress()
+            install(node, next_binary, steps)
 
     with Section(UPGRADES, "Raise the level") as steps:
         steps.run(node)

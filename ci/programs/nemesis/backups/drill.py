@@ -30,6 +30,8 @@ class Drill:
     def __init__(self, run):
         self.run, self.cluster, self.history = run, run.cluster, run.history
         self.chance, self.backups, self.read_count = random.Random(f"{run.seed} drill"), [], 0
+        # Further backups to restore at the end, each with the binary that has to read it.
+        self.restores = []
         # The error of the last backup that has failed.
         self.failure = None
 
@@ -70,11 +72,11 @@ class Drill:
         self.backups.append(Backup(made["number"], began, time.monotonic()))
         return True
 
-    def order(self, *words, within_s=brokers.COMMAND_WITHIN_S):
+    def order(self, *words, within_s=brokers.COMMAND_WITHIN_S, binary=None):
         """Runs a command against any node. Returns its output."""
         node = self.chance.choice(self.cluster.nodes)
         done = subprocess.run(
-            [self.cluster.binary, *words],
+            [binary or self.cluster.binary, *words],
             env=os.environ | {"OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native},
             capture_output=True,
             text=True,
@@ -162,11 +164,14 @@ class Drill:
         if not until(True, self.back_up, WITHIN_S, LOOK_S):
             raise RuntimeError(f"the whole cluster makes no backup: {self.failure}")
 
-        for backup in (*under_load, self.backups[-1]):
+        for backup, binary in (
+            *self.restores,
+            *((one, self.cluster.binary) for one in (*under_load, self.backups[-1])),
+        ):
             print(
                 f"{time.monotonic() - self.run.began:4.0f} s  of {len(self.backups)} backups, that of {backup.began - self.run.began:.0f} s is restored"
             )
-            with self.restored(backup) as cluster:
+            with self.restored(backup, binary) as cluster:
                 for text in [
                     *promises.violations(self.state_of(cluster, inputs), backup.began),
                     *self.run.queues.restore_faults(cluster, backup),
@@ -189,11 +194,11 @@ class Drill:
         self.order("backup", "restore", "--topic", topic, within_s=VERIFY_S_MAX)
 
     @contextlib.contextmanager
-    def restored(self, backup):
+    def restored(self, backup, binary):
         """Yields a cluster of one node that has a backup, and only reads the bucket."""
         url = self.cluster.bucket.url
         cluster = nodes.Cluster(
-            self.cluster.binary,
+            binary,
             os.path.join(self.run.directory, "restored"),
             1,
             settings={"remote.storage.url": url, "remote.storage.read.only": "true"},
@@ -212,6 +217,7 @@ class Drill:
             node.data,
             "--node-id",
             str(node.id),
+            binary=binary,
         )
         with cluster:
             yield cluster
