@@ -172,7 +172,7 @@ async fn test_ca(args: &ReplaceCaArgs, keyring: &Keyring) -> Result<Vec<UnreadyC
 
     unready_clients(&mut http).await?;
     http.post(TEST_CA_PATH, &CaTest { seconds: args.wait }).await?;
-    print_note(&format!("testing for {} s; clients of the admin port, such as Prometheus, are not tested", args.wait));
+    print_note(&format!("testing for {} s; HTTP clients, such as Prometheus, are not tested", args.wait));
     tokio::time::sleep(Duration::from_secs(args.wait.into())).await;
     unready_clients(&mut http).await
 }
