@@ -105,6 +105,9 @@ pub(crate) const SPARE_BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Default for the time until a native client's Hello must have arrived.
 pub(crate) const HELLO_WAIT_MS_MAX: u64 = 10_000;
+/// Time for each step of a Kafka client's authentication: the TLS handshake, and every request. Java's consumer only
+/// takes a step when its application polls, which may be busy with the records from other nodes.
+pub(crate) const KAFKA_LOGIN_STEP_MS_MAX: u64 = 60_000;
 /// Largest frame of a client that has not authenticated, in bytes.
 pub(crate) const LOGIN_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Requests of a connection without a valid authentication. Stock clients need up to five.

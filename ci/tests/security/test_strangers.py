@@ -39,10 +39,10 @@ pytestmark = [pytest.mark.full, pytest.mark.timed]
 
 TOPIC, RECORD = "vault", b"a confidential record"
 BEFORE_LOGIN = {"ApiVersions", "SaslHandshake", "SaslAuthenticate"}
-# A client has 10 s for its login, and the node looks at its connections every 5 s.
-CLOSED_WITHIN_S = 18
-# An idler stays within its ten requests, so that only the time can close its connection.
-REPEAT_EVERY_S = 2
+# Each step of a login may take 10 s, or a minute on the Kafka port, and the node looks at its connections every 5 s.
+CLOSED_WITHIN_S, KAFKA_CLOSED_WITHIN_S = 18, 68
+# An idler that keeps sending uses up its ten requests before either of those times.
+REPEAT_EVERY_S = 1
 FLOOD_COUNT, DAMAGE_COUNT = 1200, 400
 GROWTH_BYTES_MAX = 64 << 20
 WRONG_PASSWORD = "a-wrong-password-is-a-secret-too"
@@ -106,7 +106,7 @@ def idlers_closed(node):
 
 
 def idlers(node):
-    """Returns connections that never log in, each with the bytes that it keeps sending."""
+    """Returns connections that never log in, each with the bytes that it keeps sending and its time limit."""
 
     def raw(address, first=b""):
         connection = Kafka(address)
@@ -117,22 +117,23 @@ def idlers(node):
     begun.handshake("SCRAM-SHA-256")
     versions = schemas.request("ApiVersions", 0, {})
     ports = {"Kafka": node.bootstrap, "native": node.native, "admin": node.admin, "peer": node.peer}
+    limits = dict.fromkeys(ports, CLOSED_WITHIN_S) | {"Kafka": KAFKA_CLOSED_WITHIN_S}
     return {
-        **{f"silence on the {name} port": (raw(address), b"") for name, address in ports.items()},
+        **{f"silence on the {name} port": (raw(address), b"", limits[name]) for name, address in ports.items()},
         **{
-            f"a slow handshake on the {name} port": (raw(address, b"\x16\3\1\x10\0"), b"\1")
+            f"a slow handshake on the {name} port": (raw(address, b"\x16\3\1\x10\0"), b"\1", limits[name])
             for name, address in ports.items()
         },
-        "silence after TLS": (connect(node), b""),
-        "silence after SaslHandshake": (begun, b""),
-        "endless ApiVersions": (secured, secured.frame(versions)),
-        "endless native ApiVersions": (native, native.frame(versions)),
+        "silence after TLS": (connect(node), b"", KAFKA_CLOSED_WITHIN_S),
+        "silence after SaslHandshake": (begun, b"", KAFKA_CLOSED_WITHIN_S),
+        "endless ApiVersions": (secured, secured.frame(versions), CLOSED_WITHIN_S),
+        "endless native ApiVersions": (native, native.frame(versions), CLOSED_WITHIN_S),
     }
 
 
-def closes(connection, repeated):
+def closes(connection, repeated, within_s):
     due = time.monotonic()
-    end = due + CLOSED_WITHIN_S
+    end = due + within_s
     connection.socket.settimeout(1)
     while time.monotonic() < end:
         try:
@@ -311,6 +312,13 @@ def test_no_node_joins_without_the_token(deployment, node):
             dialer.kill()
             assert impostor.seen[:2] == [(b"", b"")] * 2, f"{title} gets no frame from either node"
     assert [one["id"] for one in node.api("cluster/moves")["nodes"]] == [node.id], "none of them has become a member"
+
+
+def test_a_kafka_client_may_pause_during_its_login(node):
+    connection = connect(node)
+    # This is what a Java consumer does while its application handles the records from other nodes.
+    assert not connection.is_closed(CLOSED_WITHIN_S)
+    assert connection.scram(ADMIN, node.deployment.admin_password).is_served()
 
 
 def test_a_connection_that_does_not_authenticate_is_closed(idlers_closed):

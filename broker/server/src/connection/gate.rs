@@ -49,7 +49,9 @@ pub(crate) struct Gate {
     pub(crate) producer_proof: Cell<Option<u64>>,
     /// `None` on a node without a token.
     admission: Option<Admission>,
-    login_deadline: Instant,
+    /// The time that the client has for each request of its authentication, and when the next one is due.
+    login_step: Duration,
+    login_deadline: Cell<Instant>,
     /// The requests that have come without a valid authentication.
     unauthenticated_count: Cell<u32>,
     account: Cell<Account>,
@@ -77,14 +79,15 @@ struct ClientAccess {
 }
 
 impl Gate {
-    /// Creates the gate of a connection that was accepted at `accepted`.
+    /// Creates the gate of a connection that has finished its TLS handshake, if it has one.
     pub(crate) fn new(
         state: &Rc<ShardState>,
         peer: SocketAddr,
         has_tls: bool,
         admission: Option<Admission>,
-        accepted: Instant,
+        login_step: Duration,
     ) -> Self {
+        let now = state.shard.now();
         let authorizer =
             Authorizer::new(&state.security, Arc::clone(state.topics.image().access()), peer, None, String::new());
         let standing = ClientAccess {
@@ -102,14 +105,15 @@ impl Gate {
             shown_ca: None,
             producer_proof: Cell::new(None),
             admission,
-            login_deadline: accepted + Duration::from_millis(state.connection_limits.settings.hello_ms),
+            login_step,
+            login_deadline: Cell::new(now + login_step),
             unauthenticated_count: Cell::new(0),
             account: Cell::new(Account::of(source_of(peer.ip()))),
             expires: Cell::new(None),
             has_certificate: Cell::new(false),
             standing: RefCell::new(standing),
             is_expiry_excused: Cell::new(false),
-            violations_due: Cell::new(accepted),
+            violations_due: Cell::new(now),
         }
     }
 
@@ -162,6 +166,7 @@ impl Gate {
     /// Counts a frame of any kind. Fails if too many have come without a valid authentication.
     pub(crate) fn count_request(&self) -> Result<(), ConnectionError> {
         self.check_login().or_else(|error| {
+            self.login_deadline.set(self.state.shard.now() + self.login_step);
             self.unauthenticated_count.update(|count| count + 1);
             if self.unauthenticated_count.get() > LOGIN_REQUEST_COUNT_MAX { Err(error) } else { Ok(()) }
         })
@@ -205,7 +210,7 @@ impl Gate {
     /// Returns the reason for closing a connection that sends nothing. One that `is_asking` gets its responses first:
     /// it may have changed its own password.
     pub(crate) fn judge(&self, now: Instant, is_asking: bool) -> Option<ConnectionError> {
-        let is_patient = if self.awaits_authentication() { now < self.login_deadline } else { is_asking };
+        let is_patient = if self.awaits_authentication() { now < self.login_deadline.get() } else { is_asking };
         if is_patient { None } else { self.check_login().err() }
     }
 

@@ -17,6 +17,7 @@ use ouzel_security::tls::{NODE_NAME, explain_at_broker};
 
 use crate::connection::admission::Admission;
 use crate::connection::gate::Gate;
+use crate::limits::KAFKA_LOGIN_STEP_MS_MAX;
 use crate::net::addresses::unmapped;
 use crate::net::tls_stream::{TlsStream, tls_error};
 use crate::net::transport::{Transport, first_bytes};
@@ -59,12 +60,15 @@ pub(crate) async fn open(
     protocol: WireProtocol,
 ) -> Option<Opening> {
     let peer = unmapped(socket.peer());
-    let accepted = state.shard.now();
+    let login_step = Duration::from_millis(match protocol {
+        WireProtocol::Kafka => KAFKA_LOGIN_STEP_MS_MAX,
+        WireProtocol::Native => state.connection_limits.settings.hello_ms,
+    });
     let listener = &state.addresses.listeners[came_by].endpoint.listener;
     let Negotiated { transport, first, certificate, shown_ca } = if handshake_permit.is_none() {
         Negotiated::plain(socket, None)
     } else {
-        let deadline = accepted + Duration::from_millis(state.connection_limits.settings.hello_ms);
+        let deadline = state.shard.now() + login_step;
         let negotiation = Box::pin(timeout_at(&state.shard, deadline, negotiate(&state.security, listener, socket)));
         let Either::Left((negotiated, _)) = select(negotiation, pin!(state.stopping.wait())).await else { return None };
         negotiated
@@ -75,7 +79,7 @@ pub(crate) async fn open(
             })
             .ok()?
     };
-    let mut gate = Gate::new(state, peer, transport.has_tls(), handshake_permit, accepted);
+    let mut gate = Gate::new(state, peer, transport.has_tls(), handshake_permit, login_step);
     gate.shown_ca = shown_ca;
 
     let rules = state.security.config.concessions.of_listener(listener);
