@@ -6,21 +6,16 @@
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::c_void;
 use std::ptr;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::buf::{ALIGN, discard_pages};
-use crate::live_bytes::live_bytes;
 
 /// Largest block of the inner allocator. The buffers of ordinary requests are smaller, so they need no fresh pages.
 const INNER_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Largest block whose pages the inner allocator keeps while memory is tight.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
-/// Size of the live heap from which huge pages are worth the memory that they leave unused.
-const SMALL_HEAP_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 static IS_TIGHT: AtomicBool = AtomicBool::new(false);
-static IS_HEAP_SMALL: AtomicBool = AtomicBool::new(false);
 
 /// A global allocator that maps blocks above 16 MiB, and leaves all others to the inner allocator.
 #[derive(Debug)]
@@ -36,44 +31,14 @@ pub fn map_large_c_blocks() {
     }
 }
 
-/// Turns huge pages off until the live heap has reached 16 MiB. An idle broker has about 2 MiB, but they are spread over
-/// ten huge pages. Call it before other threads start.
-pub fn defer_huge_pages() {
-    IS_HEAP_SMALL.store(true, Ordering::Relaxed);
-    update_huge_pages();
-}
-
 /// Trades speed for resident memory, in the whole process. While memory is tight, the kernel makes no huge pages, and
 /// [`MappingAllocator`] returns the pages of each freed block above 32 KiB at once.
 pub fn set_memory_tight(is_tight: bool) {
-    if IS_TIGHT.swap(is_tight, Ordering::Relaxed) != is_tight {
-        update_huge_pages();
-    }
-}
-
-/// Allows or forbids new huge pages, unless the process was started without them. Does not allocate.
-fn update_huge_pages() {
     const UNUSED: libc::c_ulong = 0;
-    static WERE_ALLOWED: OnceLock<bool> = OnceLock::new();
 
-    // SAFETY: the call takes no pointers.
-    let are_allowed = || unsafe { libc::prctl(libc::PR_GET_THP_DISABLE, UNUSED, UNUSED, UNUSED, UNUSED) } == 0;
-    if *WERE_ALLOWED.get_or_init(are_allowed) {
-        let is_off = IS_TIGHT.load(Ordering::Relaxed) || IS_HEAP_SMALL.load(Ordering::Relaxed);
-        // SAFETY: the call takes no pointers. If it fails, the kernel only keeps its current behaviour.
-        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, libc::c_ulong::from(is_off), UNUSED, UNUSED, UNUSED) };
-    }
-}
-
-/// Ends the deferral of huge pages once the heap has grown. It only looks at larger blocks, to keep the others cheap.
-#[inline]
-fn watch_growth(layout: Layout) {
-    if layout.size() > KEPT_BYTES_MAX
-        && IS_HEAP_SMALL.load(Ordering::Relaxed)
-        && live_bytes() + layout.size() as u64 > SMALL_HEAP_BYTES_MAX
-    {
-        IS_HEAP_SMALL.store(false, Ordering::Relaxed);
-        update_huge_pages();
+    if IS_TIGHT.swap(is_tight, Ordering::Relaxed) != is_tight {
+        // SAFETY: the call takes no pointers. If it fails, the kernel only goes on making huge pages.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, libc::c_ulong::from(is_tight), UNUSED, UNUSED, UNUSED) };
     }
 }
 
@@ -82,14 +47,12 @@ fn watch_growth(layout: Layout) {
 unsafe impl<A: GlobalAlloc> GlobalAlloc for MappingAllocator<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        watch_growth(layout);
         // SAFETY: the caller upholds the same contract.
         if is_mapped(layout) { map(layout.size()) } else { unsafe { self.0.alloc(layout) } }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        watch_growth(layout);
         // SAFETY: the caller upholds the same contract. The kernel zeroes a new mapping.
         if is_mapped(layout) { map(layout.size()) } else { unsafe { self.0.alloc_zeroed(layout) } }
     }

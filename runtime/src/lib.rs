@@ -18,7 +18,7 @@
 //! | `private`, `shortage` | Keep new files from other users. Wait for descriptors and kernel memory. |
 //! | `mailbox`, `sync`, `park` | Connect tasks, on one core or on several, and other threads. |
 //! | `tail` | Shares memory that grows while others read it. |
-//! | `allocator` | Returns very large blocks to the kernel when they are freed, and decides about huge pages. |
+//! | `allocator` | Returns very large blocks of memory to the kernel when they are freed. |
 //! | `live_bytes` | Counts the bytes that are allocated and not yet freed. |
 //! | `host` | Examines the host: io_uring, direct I/O, fsync times. |
 //! | `sim`, `sim_net` | Simulate disks that lose power, a clock and a network. `sim_net` is the seam to sockets. |
@@ -66,7 +66,7 @@ mod wake;
 mod workers;
 
 pub use account::Account;
-pub use allocator::{MappingAllocator, defer_huge_pages, map_large_c_blocks, set_memory_tight};
+pub use allocator::{MappingAllocator, map_large_c_blocks, set_memory_tight};
 pub use bound_listener::BoundListener;
 pub use buf::{ALIGN, AlignedBuf};
 pub use driver::{DirEntry, OpenMode};

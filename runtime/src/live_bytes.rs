@@ -35,7 +35,7 @@ pub struct MeteredAllocator<A>(pub A);
 /// while we add up their slots, so the result can be off by what they allocate or free in that time.
 #[must_use]
 pub fn live_bytes() -> u64 {
-    let slots = SLOTS.iter().take(THREAD_COUNT.load(Ordering::Relaxed)).chain([&SHARED_SLOT]);
+    let slots = SLOTS.iter().chain([&SHARED_SLOT]);
     let total = slots.map(|slot| slot.0.load(Ordering::Relaxed)).fold(0, isize::wrapping_add);
     u64::try_from(total).unwrap_or(0)
 }

@@ -68,10 +68,6 @@ static ALLOCATOR: MeteredAllocator<MappingAllocator<mimalloc::MiMalloc>> =
 pub fn main() -> ExitCode {
     ouzel_runtime::map_large_c_blocks();
     let words: Vec<_> = std::env::args_os().collect();
-    // Parsing the arguments would already touch several huge pages.
-    if words.get(1).is_some_and(|word| word == "serve") {
-        ouzel_runtime::defer_huge_pages();
-    }
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
         return completions::print_names(Cli::command(), &words[1..]);
     }
