@@ -201,6 +201,7 @@ impl AdminServer {
             api_thread.runtime.spawn(lag_history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(topic_history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(Arc::clone(&admin).end_idle_workers());
+            api_thread.runtime.spawn(producer::close_after_rotation(Arc::clone(&admin)));
             admin.http_runtime.as_ref().unwrap_or(&admin.api_runtime).spawn(Arc::clone(&admin).follow_schemas());
             runtime.spawn(server::serve_admin(listeners, admin, budget));
             let _ = runtime.block_on(ended);

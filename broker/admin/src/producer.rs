@@ -29,6 +29,7 @@ use super::server::Turns;
 use super::shared_call::SharedCall;
 use crate::limits::HTTP_QUOTA_WAIT_MS_MAX;
 use connection::Connection;
+pub(super) use connection::close_after_rotation;
 use plan::{Plan, StickyPartition};
 pub(super) use record::NewRecord;
 

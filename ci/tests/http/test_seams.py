@@ -8,7 +8,9 @@ import pytest
 from harness import full_disk
 from harness.registry import Registry
 from harness.results import until
+from harness.security import audit
 from harness.security.deployment import Deployment, basic, output_of, password_of
+from harness.sender import Sender
 
 from .load import TOPIC, Records, Schemas
 
@@ -62,6 +64,20 @@ def test_no_request_fails_while_the_nodes_get_new_token_files_one_at_a_time(depl
     records.check(cluster)
     for node in cluster.nodes:
         schemas.check(node)
+
+
+def test_an_idle_node_does_not_keep_logging_in_with_its_old_token(deployment):
+    cluster = deployment.cluster(1, has_http=True)
+    [node] = cluster.nodes
+    assert Sender(node, **prepare(deployment, cluster)).record(TOPIC, "first").status == 200
+
+    for step, flags in enumerate(([], ["--finish"]), start=1):
+        output_of(deployment.ouzel("token", "rotate", deployment.token_file, *flags))
+        assert until(step, lambda: node.logged().count("reloaded the token")) == step
+
+    # The node's producer refreshes its metadata once a minute.
+    until(True, lambda: bool(audit.lines(node, result="failed")), 70, 1)
+    assert audit.lines(node, result="failed") == []
 
 
 def test_no_request_fails_while_security_becomes_enforced(deployment):

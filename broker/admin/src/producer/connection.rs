@@ -8,7 +8,7 @@ use std::time::Duration;
 use ouzel_broker::admin::{Keys, http_producer_name};
 use ouzel_client::{Client, ClientError, Producer, ProducerConfig};
 use ouzel_protocol::Dialect;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::plan::Plan;
 use crate::Admin;
@@ -18,6 +18,8 @@ use crate::responses::HttpError;
 
 /// How many more partitions than the cluster has the client may remember. It never forgets a deleted topic.
 const DELETED_PARTITION_COUNT_MAX: usize = 10_000;
+/// How often we check whether an idle client still has the node's token.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 type OpenError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -54,6 +56,15 @@ pub(super) async fn producer_for(admin: &Admin, plan: &Plan) -> Result<Producer,
     Err(HttpError::unavailable("no record was stored", why))
 }
 
+/// Closes the client once the token has changed, even if no request comes. It would otherwise keep refreshing its
+/// metadata with the old token, which the audit log shows as a stranger's failed logins. Never returns.
+pub(crate) async fn close_after_rotation(admin: Arc<Admin>) {
+    loop {
+        sleep(KEY_CHECK_INTERVAL).await;
+        admin.producer.connection.lock().await.take_if(|connection| connection.has_old_keys(&admin));
+    }
+}
+
 impl Connection {
     async fn open(admin: &Admin) -> Result<Self, OpenError> {
         let name = http_producer_name(&admin.calls().view().await?.image, admin.node);
@@ -63,11 +74,15 @@ impl Connection {
         Ok(Self { client, keys, producers: BTreeMap::new(), partition_counts: HashMap::new(), partition_count: 0 })
     }
 
-    /// Returns whether the token has changed, the client can now log in, or too many of its topics have been deleted.
+    /// Returns whether the client has old keys, or too many of its topics have been deleted.
     fn is_outdated(&self, admin: &Admin, plan: &Plan) -> bool {
+        self.has_old_keys(admin) || self.partition_count > plan.cluster_partition_count + DELETED_PARTITION_COUNT_MAX
+    }
+
+    /// Returns whether the token has changed, or the client can now log in.
+    fn has_old_keys(&self, admin: &Admin) -> bool {
         let keys = remote::login_keys(admin);
         keys.as_ref().map(|keys| &keys.keyring) != self.keys.as_ref().map(|keys| &keys.keyring)
-            || self.partition_count > plan.cluster_partition_count + DELETED_PARTITION_COUNT_MAX
     }
 
     /// Returns a producer whose batches fit the topic. Its buffer holds the whole budget, so no request waits for it.
