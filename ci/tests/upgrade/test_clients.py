@@ -42,12 +42,11 @@ def test_the_new_command_line_manages_an_old_cluster(testbed, previous, flag):
     start_cluster(testbed, previous.binary, ouzel)
 
     commands = [(name, f"{arguments} {flag}") for name, arguments in every_command.COMMANDS]
-    too_new = {
-        **{f"schema {action}": "upgrade it" for action in ("register", "list", "get", "check", "config", "delete")},
-        **{f"mirror {action}": "`ouzel cluster upgrade`" for action in ("run", "status", "promote")},
-    }
-    failures = every_command.failures(ouzel, REFUSALS | too_new, commands)
+    # `schema copy` fails at its source first.
+    too_new = {name for name, _ in commands if name.startswith(NEW_COMMANDS)} - {"schema copy"}
+    failures = every_command.failures(ouzel, REFUSALS | dict.fromkeys(too_new, "`ouzel cluster upgrade`"), commands)
     assert not failures, "\n".join(failures)
+    assert "needs a newer binary" in ouzel(f"cluster upgrade {flag}").stderr
 
 
 @pytest.mark.parametrize("flag", ["", "--json"], ids=["text", "json"])

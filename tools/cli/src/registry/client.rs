@@ -349,7 +349,10 @@ fn admin_port_error(error: HttpError) -> anyhow::Error {
     match error {
         HttpError::Registry { status, code, message } => Rejection::with_code(status, code, &message, None).into(),
         HttpError::Refused { address, status: StatusCode::NOT_FOUND, .. } => {
-            anyhow!("the broker at {address} has no schema registry; upgrade it to ouzel 0.2 or later")
+            anyhow!(
+                "the broker at {address} has no schema registry: install the new binary on all nodes, then run \
+                 `ouzel cluster upgrade`"
+            )
         }
         HttpError::Refused { status, .. } => Rejection::without_code(status, error.to_string()).into(),
         error => error.into(),

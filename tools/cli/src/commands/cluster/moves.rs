@@ -8,12 +8,13 @@ use ouzel_admin_api::{
     Balance, BalancePlan, Decommission, Move, Moves, NewDecommission, NodeShare, PlannedMove, SecurityMode, Session,
     Upgrade,
 };
+use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
 use super::args::{BalanceArgs, DepartureArgs, ShrinkArgs};
 use crate::connect::{AdminArgs, block_on, parse};
-use crate::output::{listed, print_json, print_line, print_note, table};
+use crate::output::{listed, print_json, print_line, print_note, table, warn};
 use crate::printable::printable;
 use crate::progress::Progress;
 use crate::units::{human_age, human_bytes};
@@ -132,6 +133,11 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
 pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
     let post = async { Ok(port.http().await?.post("/api/v1/cluster/upgrade", &json!({})).await?) };
     let levels: Upgrade = parse(&block_on(post)?)?;
+    let newest = FeatureLevel::newest();
+    if levels.level < newest.0 {
+        warn(&format!("level {newest} needs a newer binary on the node that this command connected to"), json);
+    }
+
     match (levels.level_before, levels.level) {
         _ if json => print_json(&levels),
         (before, level) if before == level => print_line(&format!("the cluster is already at feature level {level}")),
