@@ -19,7 +19,7 @@ from harness import cache, command
 
 KAFKA = "4.4.0"
 PYPI = (
-    "confluent-kafka==2.16.2",
+    "confluent-kafka==2.17.0",
     "kafka-python==3.0.13",
     "aiokafka==0.15.0",
     # Codecs for the two clients that bring none.
@@ -38,7 +38,7 @@ PYPI = (
 SERIALIZERS = (
     "serializers",
     (
-        "confluent-kafka[avro,json,protobuf]==2.16.2",
+        "confluent-kafka[avro,json,protobuf]==2.17.0",
         "fastavro==1.16.0",
         "jsonschema==4.26.0",
         "protobuf==7.37.1",

@@ -7,8 +7,7 @@ from harness import command, install
 from harness.program import Jvm
 from harness.results import until
 
-# Maven Central has no connect-mirror 4.4.0.
-JARS = ("ecosystem/mirror", ("org.apache.kafka:connect-mirror:4.3.2", "org.slf4j:slf4j-simple:1.7.36"))
+JARS = ("ecosystem/mirror", (f"org.apache.kafka:connect-mirror:{install.KAFKA}", install.JAVA_LOGGER))
 TOPIC, COMPACTED, HEARTBEATS, GROUP = "orders", "prices", "heartbeats", "billing"
 RECORDS = 2_000
 

@@ -12,7 +12,7 @@ from harness.fixtures import FAILED
 
 from .console import LARGE_SCREEN, SCREENSHOTS, SETTINGS, Console
 
-SELENIUM = ("selenium", ("selenium==4.51.0", "confluent-kafka[avro,json,protobuf]==2.16.2"))
+SELENIUM = ("selenium", ("selenium==4.51.0", "confluent-kafka[avro,json,protobuf]==2.17.0"))
 
 
 @pytest.fixture(scope="package")

@@ -4,10 +4,11 @@ import os
 
 from harness import install
 
-FLINK_VERSION = "2.2.0"
+# Flink's Kafka connector has no release for a later minor version yet.
+FLINK_VERSION = "2.2.1"
 
 KAFKA = install.STREAMS_AND_CONNECT
-POSTGRES_CONNECTOR = ("ecosystem/debezium", ("io.debezium:debezium-connector-postgres:3.7.1.Final",))
+POSTGRES_CONNECTOR = ("ecosystem/debezium", ("io.debezium:debezium-connector-postgres:3.8.0.Final",))
 FLINK = (
     "ecosystem/flink",
     (
