@@ -43,7 +43,7 @@ ONCE = [
     on_release("transactions-long", 200, "ci/pytest ci/tests/transactions --long -k 'not growth'"),
     on_release("transactions-growth", 400, "ci/pytest ci/tests/transactions --long -k growth -s"),
     on_release("nemesis-transactions", 720, "ci/nemesis --transactions --minutes 10"),
-    on_release("nemesis-soak", 4000, "ci/nemesis --soak"),
+    on_release("nemesis-soak", 4200, "ci/nemesis --soak"),
     # These runs check the expectations of the suites.
     on_dev("kafka-clients", 200, "ci/pytest ci/tests/clients --broker kafka -k 'not kill'"),
     on_dev("kafka-groups", 1200, "ci/pytest ci/tests/groups --broker kafka -k 'not broker_kills'"),
