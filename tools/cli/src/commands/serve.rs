@@ -131,6 +131,10 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     let node = config.node;
     let has_concessions = config.security.concessions.warning().is_some();
     let stop_with_stdin = args.stop_with_stdin;
+
+    // Parsing has left this thread about 5 MiB of empty pages. It only waits from now on, so it would never free them.
+    mimalloc::collect(true);
+
     notify("STATUS=recovering");
     let mut bytes_reported = 0;
     let served = serve(
