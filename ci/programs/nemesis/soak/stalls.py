@@ -50,7 +50,18 @@ class Stalls:
             with threads.repeating(self.run.history, CALM_S, self.stall):
                 yield
                 self.ending.set()
-            self.run.note(("catching up", text) for text in until([], self.behind, CAUGHT_UP_WITHIN_S, LOOK_S))
+            self.run.note(("catching up", text) for text in self.wait_until_caught_up())
+
+    def wait_until_caught_up(self):
+        """Returns the consumers that are behind once none of them moves any more, which is normally none.
+
+        A fetch from the bucket ends with its chunk, and those of the nemesis are tiny. So franz-go, which only fetches
+        when it is polled, can be minutes behind at the end of an hour.
+        """
+        previous = None
+        while (behind := until([], self.behind, CAUGHT_UP_WITHIN_S, LOOK_S)) and behind != previous:
+            previous = behind
+        return behind
 
     def prepare_link(self):
         """Limits the rate at which the consumers receive, and counts the bytes that come from each node."""
