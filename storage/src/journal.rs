@@ -272,6 +272,12 @@ impl Journal {
         self.state.borrow().queued_bytes
     }
 
+    /// Returns the number of entries for which the queue has memory.
+    #[cfg(test)]
+    pub(crate) fn queue_capacity(&self) -> usize {
+        self.state.borrow().queue.capacity()
+    }
+
     /// Returns whether the queue has an entry that must be committed without delay, because a task is waiting for it or
     /// for a later one.
     pub(crate) fn has_urgent(&self) -> bool {

@@ -13,6 +13,9 @@ use crate::space::capacity::ENTRY_OVERHEAD;
 /// The commit loop prefetches the partition of an entry this many entries ahead. With thousands of partitions, none is
 /// in the core's cache any more when its commit is built.
 pub(crate) const LOOK_AHEAD: usize = 8;
+/// The capacity that an empty queue keeps, in entries. It is about one commit of small batches, while copying a replica
+/// can queue tens of thousands at once.
+const KEPT_ENTRY_COUNT_MAX: usize = 8192;
 
 /// A commit that is ready to be written.
 pub(crate) struct BuiltCommit {
@@ -90,6 +93,9 @@ impl Journal {
             }
         }
 
+        if state.queue.is_empty() {
+            state.queue.shrink_to(KEPT_ENTRY_COUNT_MAX);
+        }
         state.queued_bytes -= state.search.take_saved_bytes(state.queue.front());
         let (padded, checksum) = writer.finish();
         assert!(padded <= remaining, "a commit lies within its file");

@@ -129,6 +129,21 @@ fn records_that_a_follower_copies_are_written_once() {
 }
 
 #[test]
+fn the_journal_frees_its_queue_after_a_burst_of_small_batches() {
+    with_store(&SimDisk::new(1), 1, config(), async |store| {
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        let mut largest = 0;
+        for _ in 0..20_000 {
+            let (header, batch) = next_batch(store, 1);
+            store.import(ID, &header, &batch, Some(0)).await.expect("imported");
+            largest = largest.max(store.0.journal.queue_capacity());
+        }
+        append(store, 1).await.await.expect("durable");
+        assert!(store.0.journal.queue_capacity() < largest, "the queue still has room for {largest} entries");
+    });
+}
+
+#[test]
 fn a_follower_remembers_only_the_producers_that_its_source_remembers() {
     const IDLE_MS: u64 = 5_000;
     let remembered =
