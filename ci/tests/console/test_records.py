@@ -211,6 +211,16 @@ def test_a_filter_marks_its_fields_and_can_be_shared_as_a_link(console, browser,
     browser.screenshot("records-filter")
 
 
+def test_a_search_does_not_bring_back_a_reader_who_is_leaving(console, browser, orders):
+    console.page("topics/orders", "Showing 50 records")
+    # One script does both, so the search begins before the page gets its `hashchange`.
+    browser.run(
+        "location.hash = '#/topics/orders/settings'; document.querySelector('#field-search').form.requestSubmit()"
+    )
+    assert browser.run("return location.hash") == "#/topics/orders/settings"
+    browser.see("Common settings")
+
+
 def test_a_match_deep_inside_a_large_record_is_shown(console, browser):
     show(console, "large", json.dumps({"list": [*range(5000), {"a/b": {"city": "Osaka"}}]}))
     for query, mark in (("osaka", "Osaka"), ('list[5000]["a/b"].city = Osaka', '"city":"Osaka"')):

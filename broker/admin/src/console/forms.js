@@ -6,6 +6,22 @@ import { el, failure, field, fill, notice } from "./dom.js";
 /** The result of the last action. `main.js` shows it below the title, and clears it when the reader leaves the page. */
 export const outcome = el("div", { id: "outcome", role: "status" });
 
+// `hashchange` arrives after the address has changed, so a page can still run for a moment after the reader has left it.
+let shownHash = location.hash;
+addEventListener("hashchange", () => { shownHash = location.hash; });
+
+/** Returns whether the reader is already on the way to another page. The old page must then leave the address alone. */
+export function isLeaving() {
+  return location.hash !== shownHash;
+}
+
+/** Stores the state of the current page in its address, without showing the page again. */
+export function rememberInAddress(hash) {
+  if (isLeaving()) return;
+  history.replaceState(null, "", hash);
+  shownHash = location.hash;
+}
+
 /** Shows the result of an action at the top of the page. */
 export function announce(...nodes) {
   fill(outcome, nodes);

@@ -4,7 +4,7 @@ import { EVERY_MS, get, optional } from "./api.js";
 import { deadLetters } from "./dead_letters.js";
 import { atLeast, badge, command, el, empty, facts, fill, link, notice, partialSum, pending } from "./dom.js";
 import { count, seconds } from "./format.js";
-import { deletion } from "./forms.js";
+import { deletion, isLeaving } from "./forms.js";
 import { missingPart } from "./health.js";
 import { mayHere } from "./permissions.js";
 import { Plot, fittingSpan, withLatest } from "./plot.js";
@@ -121,7 +121,7 @@ export function group(name, { isQueue = false, summaryOf = consumerSummary, char
 
   const refresh = async () => {
     const [shown, history] = await Promise.all([get("groups", name), optional("groups", name, "history")]);
-    if (!summary.isConnected) return;
+    if (!summary.isConnected || isLeaving()) return;
     if (Boolean(shown.jobs) !== isQueue) return location.replace(groupHash(name, !isQueue));
 
     const letterCount = isQueue && mayHere("describe-configs") ? await letters.refresh() : null;

@@ -4,7 +4,7 @@ import { EVERY_MS, get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { exportRecords } from "./export.js";
 import { counted } from "./format.js";
-import { outcome } from "./forms.js";
+import { outcome, rememberInAddress } from "./forms.js";
 import { searchPattern } from "./marks.js";
 import { current, isReadOnly } from "./mirrors.js";
 import { mayHere } from "./permissions.js";
@@ -135,7 +135,7 @@ class Browser {
   async read() {
     this.end();
     const asked = { ...this.#search.submit(), ...Object.fromEntries([...new FormData(this.#form)].filter(([, value]) => value !== "")) };
-    history.replaceState(null, "", `${topicHash(this.#topic)}?${new URLSearchParams(asked)}`.replace(/\?$/, ""));
+    rememberInAddress(`${topicHash(this.#topic)}?${new URLSearchParams(asked)}`.replace(/\?$/, ""));
     const reading = (this.#reading = { asked, ends: new Map(), isBusy: true });
     this.#follow.disabled = Boolean(asked.order);
     [this.#more, this.#export, this.#stop, this.#resume, this.#progress].forEach((node) => { node.hidden = true; });
