@@ -147,7 +147,7 @@ def test_records_that_the_source_deleted_before_the_copy_are_reported_as_lost(mi
 
     mirror.expect_problem("orders", "lost")
     mirror.expect_equal("orders")
-    assert target.starts("orders") == {0: 4}
+    assert eventually({0: 4}, lambda: target.starts("orders")) == {0: 4}
     assert mirror.problems("trimmed") == set(), "a first copy starts wherever the source does"
 
 
