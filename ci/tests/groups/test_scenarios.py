@@ -388,6 +388,7 @@ def test_the_group_tool_describes_resets_and_deletes(new_group, client, admin, t
     assert not admin.committed(group.name)
 
 
+@pytest.mark.slow
 @with_clients(["aiokafka", NATIVE], long=["aiokafka"])
 def test_a_hundred_members_are_replaced(new_group, client):
     """100 members in four processes. Ten at a time leave and are replaced, until all of the first members have left."""

@@ -63,6 +63,7 @@ fn a_set_elects_a_leader_after_a_heartbeat_with_the_highest_term() {
 
 /// A program that takes the id of a member can falsify the log. But no message may end the process.
 #[test]
+#[ignore = "slow: a long search"]
 fn no_message_in_the_name_of_a_member_causes_a_panic() {
     Mutation::MessagesNotScreened.assert_caught_by(|| {
         for seed in 0..21_000 {

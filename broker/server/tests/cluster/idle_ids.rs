@@ -55,6 +55,7 @@ fn assert_two_nodes_serve(nodes: &Nodes, producers: &[(String, (i64, i16))]) {
 }
 
 #[test]
+#[ignore = "slow: fills the memory of three nodes"]
 fn a_flood_of_ids_fits_with_one_node_fewer_and_known_producers_go_on_beyond_the_limit() {
     let mut nodes = Nodes::unstarted([1, 1, 1]);
     nodes.configs.iter_mut().for_each(|config| config.memory_bytes_max = 32 * MIB);

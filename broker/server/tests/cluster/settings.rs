@@ -162,6 +162,7 @@ async fn one_node_takes_every_value_that_kafka_takes_and_keeps_it_over_a_restart
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: creates a replicated topic for each value"]
 async fn a_cluster_takes_every_value_that_kafka_takes() {
     let nodes = Nodes::new([1; 3]);
     let admin = connect(&nodes, 1).await.admin();

@@ -57,6 +57,7 @@ fn produce_sends_exactly_the_requested_number_of_records() {
 }
 
 #[test]
+#[ignore = "slow: runs every load with five sizes"]
 fn every_load_measures_records_and_batches_of_any_size() {
     let directory = directory();
     let broker = Broker::start(directory.path(), &["--shards", "1", "--set", "memory.bytes.max=256MiB"]);

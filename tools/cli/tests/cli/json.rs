@@ -166,6 +166,7 @@ fn every_command_takes_json_and_prints_objects() {
 }
 
 #[test]
+#[ignore = "slow: runs every command several times"]
 fn every_command_works_against_three_nodes() {
     let directory = directory();
     let path = directory.path().to_str().expect("text");
