@@ -54,12 +54,12 @@ class SimulatorMode:
 
 # More seeds only repeat the same checks on other schedules, so most of them are left to ci/soak.
 SIMULATOR_MODES = {
-    "cluster": SimulatorMode("", 160, 120, first=41),
+    "cluster": SimulatorMode("", 180, 135, first=21),
     "moves": SimulatorMode("--moves", 25, 30),
     "mistakes": SimulatorMode("--mistakes", 40, 40),
-    "transactions": SimulatorMode("--transactions", 45, 50, first=16),
-    "tiers": SimulatorMode("--tiers", 15, 30, first=11),
-    "queues": SimulatorMode("--transactions --queues", 10, 40, first=11),
+    "transactions": SimulatorMode("--transactions", 52, 60, first=9),
+    "tiers": SimulatorMode("--tiers", 20, 40, first=6),
+    "queues": SimulatorMode("--transactions --queues", 15, 60, first=6),
     "transactions-moves": SimulatorMode("--transactions --moves", 25, 40),
     "tiers-moves": SimulatorMode("--tiers --moves", 15, 30),
     "tiers-transactions": SimulatorMode("--tiers --transactions", 15, 30),
@@ -185,6 +185,7 @@ WAITING = [
     on_release("cluster-view", 90, "ci/pytest ci/tests/test_cluster_view.py"),
     on_release("console-demo", 60, "ci/pytest ci/tests/test_demo.py"),
     on_release("console", 330, "ci/pytest ci/tests/console"),
+    on_release("first-program", 90, "ci/pytest ci/tests/test_first_program.py"),
     on_release("command-errors", 30, "ci/pytest ci/tests/test_command_errors.py -m full"),
     on_release("moves", 60, "ci/pytest ci/tests/test_moves.py -s"),
     on_release("security-tests", 120, "ci/pytest ci/tests/security -m 'not timed and not full' -k 'not test_turns'"),

@@ -111,7 +111,10 @@ def test_the_page_has_all_languages(sections):
     assert [language for language, *_ in sections] == list(LANGUAGES)
 
 
-@pytest.mark.parametrize("language", LANGUAGES)
+# Compiling franz-go takes a minute of CPU.
+@pytest.mark.parametrize(
+    "language", [pytest.param(name, marks=[pytest.mark.slow] if name == "Go" else []) for name in LANGUAGES]
+)
 def test_a_program_prints_the_greetings_up_to_its_own_and_commits_its_position(testbed, broker, sections, language):
     [parts] = [parts for heading, *parts in sections if heading == language]
     example = Example(*parts, testbed.mkdir(language))

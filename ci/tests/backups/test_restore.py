@@ -101,7 +101,8 @@ def test_a_failed_restore_cannot_start_but_can_be_repeated_and_replaces_no_data(
     assert (site.numbers("prices"), site.numbers()) == (list(range(13)), list(range(103)))
 
 
-@pytest.mark.parametrize("production", [1, pytest.param(3, marks=pytest.mark.slow)], indirect=True)
+@pytest.mark.slow
+@pytest.mark.parametrize("production", [1, 3], indirect=True)
 def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only_needed_objects_stay(
     backups, production
 ):

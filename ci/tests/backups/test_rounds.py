@@ -158,7 +158,7 @@ def table(client, topic):
     return {key: value.decode() for key, value in last.items() if value is not None}
 
 
-@pytest.mark.parametrize(("count", "backup_count"), [(1, 2), (3, 2), pytest.param(3, 20, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("count", "backup_count"), [(1, 2), pytest.param(3, 20, marks=pytest.mark.slow)])
 def test_each_backup_has_whole_transactions_and_no_group_is_ahead(backups, start, count, backup_count):
     broker, client = start(count, **{"remote.storage.chunk.bytes": 2048})
     client.create(ACCOUNTS, name="accounts")

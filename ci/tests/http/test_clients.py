@@ -2,9 +2,13 @@
 
 import json
 
+import pytest
+
 from harness.kafka import Client
 from harness.program import execute
 from harness.results import WITHIN_S
+
+pytestmark = pytest.mark.full
 
 BRIDGE_CLIENT = ("bridge-client", ("kafka-bridge-client==0.7.1",))
 PROGRAM = """

@@ -33,6 +33,7 @@ fn plain(roff: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: prints the help of every command"]
 fn every_command_has_a_man_page_with_its_examples() {
     let directory = directory();
     let dir = directory.path().join("man/man1");

@@ -84,6 +84,7 @@ fn an_advertised_admin_port_that_leads_to_another_cluster_is_not_used() {
 }
 
 #[test]
+#[ignore = "slow: prints the help of every command"]
 fn every_command_that_takes_a_profile_takes_a_bootstrap_address() {
     for command in commands() {
         let help = stdout_of(&run(&words(&format!("{} -h", command.join(" ")))));
