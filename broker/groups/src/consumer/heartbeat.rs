@@ -76,15 +76,13 @@ impl ConsumerGroup {
             self.set_matches(pattern, resolved, effects);
         }
         let awaits_job = self.assign(ctx, is_changed, effects);
-        let has_changed = self.reconcile(ctx, &member_id, request, effects);
+        self.reconcile(ctx, &member_id, request, effects);
         self.renew(&member_id, ctx.now.monotonic.after(ctx.config.session_timeout_ms));
 
-        let current = &self.members[member_id.as_str()].current;
-        // The epoch does not show the loss of a response that revokes partitions, and librdkafka does not report it.
-        let must_revoke = current.state == MemberState::Unrevoked;
-        // A member with the epoch before has lost a response.
-        let sends_assignment =
-            has_changed || is_full(request) || must_revoke || request.member_epoch != current.epoch.0;
+        let Member { current, is_unacknowledged, .. } = &self.members[member_id.as_str()];
+        // If a response with a new epoch is lost, the next heartbeat shows it. Other changes need an acknowledgement,
+        // because librdkafka does not tell us that it has given up on a heartbeat.
+        let sends_assignment = request.member_epoch != current.epoch.0 || *is_unacknowledged || is_full(request);
         Ok(HeartbeatOutcome {
             epoch: current.epoch,
             interval_ms: ctx.config.heartbeat_interval_ms,
@@ -140,10 +138,8 @@ impl ConsumerGroup {
         {
             return Err(GroupError::InvalidRequest { reason: "a member cannot change its instance id" });
         }
-        let owns_no_other = || {
-            let owned = request.topic_partitions.as_ref().map(|topics| topics.iter().flat_map(partitions_of));
-            owned.is_some_and(|mut owned| owned.all(|partition| current.assigned.contains(partition)))
-        };
+        // A member that reports nothing has gained nothing, and it had revoked all that it had to before its epoch rose.
+        let owns_no_other = || owned_partitions(request).is_none_or(|owned| owned.minus(&current.assigned).is_empty());
         let fits = got.0 == 0
             || got == current.epoch
             || (got == current.previous_epoch && got < current.epoch && owns_no_other());
@@ -249,37 +245,43 @@ impl ConsumerGroup {
         self.record(ConsumerRecord::Member(member_id.clone(), Some(subscription)), effects);
     }
 
-    /// Brings a member one step closer to its target assignment. Returns whether its partitions have changed.
+    /// Brings a member one step closer to its target assignment.
     fn reconcile(
         &mut self,
         ctx: ConsumerContext<'_>,
         member_id: &MemberId,
         request: &ConsumerGroupHeartbeatRequest<'_>,
         effects: &mut Effects,
-    ) -> bool {
+    ) {
         let member = self.members.get_mut(member_id.as_str()).expect("it is a member");
-        if member.current.is_reconciled_to(self.assignment_epoch) {
-            return false;
+        let is_reconciled = member.current.is_reconciled_to(self.assignment_epoch);
+        if is_reconciled && !member.is_unacknowledged {
+            return;
         }
-        let owned: Option<PartitionSet> =
-            request.topic_partitions.as_ref().map(|topics| topics.iter().flat_map(partitions_of).collect());
+        let owned = owned_partitions(request);
+        member.is_unacknowledged &= owned.as_ref() != Some(&member.current.assigned);
+        // A member that has missed its epoch and reports nothing catches up first, so it never falls two epochs behind.
+        if is_reconciled || (owned.is_none() && request.member_epoch != member.current.epoch.0) {
+            return;
+        }
 
-        // A full heartbeat lacks the partitions that the member is still taking. The step would free them (rule Q4).
-        let target = self.targets.get(member_id.as_str());
-        let would_free = |partition: TopicPartition| {
-            owned.as_ref().is_some_and(|owned| !owned.contains(partition))
-                && target.is_none_or(|target| !target.contains(partition))
-                && ctx.topics.name(partition.topic_id).is_some()
+        // A member must have a partition before it can give it up (rule Q4). A full heartbeat omits those that it is
+        // still taking on, and after a lost response it has not even heard of them.
+        let may_lack = |partition| match &owned {
+            Some(owned) => is_full(request) && !owned.contains(partition),
+            None => member.is_unacknowledged,
         };
-        let is_late = is_full(request)
-            && request.member_epoch > 0
+        let target = self.targets.get(member_id.as_str());
+        let must_give_up = |partition: TopicPartition| {
+            target.is_none_or(|target| !target.contains(partition)) && ctx.topics.name(partition.topic_id).is_some()
+        };
+        let is_late = request.member_epoch > 0
             && member.current.state != MemberState::Unrevoked
-            && member.current.assigned.iter().any(would_free);
+            && member.current.assigned.iter().any(|partition| may_lack(partition) && must_give_up(partition));
         member.is_reminded = is_late && !member.is_reminded;
-        if member.is_reminded {
-            return false;
+        if !member.is_reminded {
+            self.step(ctx.now.monotonic, member_id, owned.as_ref(), effects);
         }
-        self.step(ctx.now.monotonic, member_id, owned.as_ref(), effects)
     }
 
     /// The same as [`ConsumerGroup::reconcile`], for a member that reports its partitions in `owned`, or reports
@@ -290,21 +292,23 @@ impl ConsumerGroup {
         member_id: &MemberId,
         owned: Option<&PartitionSet>,
         effects: &mut Effects,
-    ) -> bool {
+    ) {
         let member = &self.members[member_id.as_str()];
         let nothing = PartitionSet::default();
         let target = self.targets.get(member_id.as_str()).unwrap_or(&nothing);
         let has = |partition| owned.is_none_or(|owned| owned.contains(partition));
         let is_owned = |partition| self.holders.contains_key(&partition);
-        let Some(next) = member.current.next(self.assignment_epoch, target, has, is_owned) else { return false };
-        let has_changed = next.assigned != member.current.assigned;
+        let Some(next) = member.current.next(self.assignment_epoch, target, has, is_owned) else { return };
+        let is_unacknowledged = next.epoch == member.current.epoch
+            && (member.is_unacknowledged || next.assigned != member.current.assigned);
         let timeout_ms = member.subscription.rebalance_timeout_ms;
         self.record(ConsumerRecord::Current(member_id.clone(), Some(next.clone())), effects);
         let ends = if next.state == MemberState::Unrevoked { now.after(timeout_ms) } else { MonotonicMs::NEVER };
         self.set_current(member_id, next);
-        self.members.get_mut(member_id.as_str()).expect("it is a member").revocation_ends = ends;
+        let member = self.members.get_mut(member_id.as_str()).expect("it is a member");
+        member.revocation_ends = ends;
+        member.is_unacknowledged = is_unacknowledged;
         self.wake_at = self.wake_at.min(ends);
-        has_changed
     }
 
     pub(super) fn renew(&mut self, member_id: &MemberId, session_ends: MonotonicMs) {
@@ -318,6 +322,11 @@ fn is_full(request: &ConsumerGroupHeartbeatRequest<'_>) -> bool {
     request.rebalance_timeout_ms >= 0
         && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
         && request.topic_partitions.is_some()
+}
+
+/// Returns the partitions that a member reports as its own; `None` if they have not changed since its last report.
+fn owned_partitions(request: &ConsumerGroupHeartbeatRequest<'_>) -> Option<PartitionSet> {
+    request.topic_partitions.as_ref().map(|topics| topics.iter().flat_map(partitions_of).collect())
 }
 
 /// Returns the partitions of a topic in a request. Skips negative indexes.

@@ -26,8 +26,11 @@ pub(super) struct Member {
     /// Time at which a classic member must have rejoined or fetched its assignment; [`MonotonicMs::NEVER`] if it need
     /// not.
     pub(super) classic_ends: MonotonicMs,
-    /// Whether the last heartbeat had a late report, and only got the assignment again (rule Q4).
+    /// Whether the last heartbeat only got the assignment again, instead of a revocation (rule Q4).
     pub(super) is_reminded: bool,
+    /// Whether the member may have missed a change of its assignment within its epoch. This is not stored, so a new
+    /// coordinator assumes that it has.
+    pub(super) is_unacknowledged: bool,
 }
 
 impl Member {
@@ -40,6 +43,7 @@ impl Member {
             revocation_ends: never,
             classic_ends: never,
             is_reminded: false,
+            is_unacknowledged: true,
         }
     }
 

@@ -29,6 +29,7 @@ fn pair() -> Fixture {
     assert_eq!(epoch(fixture.hear(&owning("one", 1, &kept))), 2);
     let given = fixture.hear(&beat("two", 2)).unwrap().assignment.expect("they are free");
     assert_eq!(given.or(&kept), fixture.topics.partitions("orders", 0..6));
+    assert_eq!(fixture.hear(&owning("two", 2, &given)).unwrap().assignment, None);
     assert_eq!(fixture.group.phase(), ConsumerGroupPhase::Stable);
     fixture
 }
@@ -44,6 +45,49 @@ fn a_member_gets_its_assignment_again_until_it_has_revoked() {
 
     fixture.hear(&owning("one", 1, &lost.assignment.unwrap())).unwrap();
     assert_eq!(fixture.hear(&beat("one", 2)).unwrap().assignment, None);
+}
+
+#[test]
+fn new_partitions_are_sent_again_until_the_member_acknowledges_them() {
+    let mut fixture = Fixture::new(&[("orders", 6)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    fixture.hear(&join("two", &["orders"])).unwrap();
+    let kept = fixture.hear(&beat("one", 1)).unwrap().assignment.unwrap();
+    fixture.hear(&owning("one", 1, &kept)).unwrap();
+
+    let lost = fixture.hear(&beat("two", 2)).unwrap();
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap(), lost);
+    fixture.restart();
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap(), lost);
+
+    fixture.hear(&owning("two", 2, &lost.assignment.unwrap())).unwrap();
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap().assignment, None);
+}
+
+/// librdkafka ignores an assignment that equals its own, so it would never acknowledge the revocation of a partition
+/// that it has not heard of.
+#[test]
+fn a_member_hears_of_a_partition_before_it_has_to_revoke_it() {
+    for is_new_epoch in [true, false] {
+        let mut fixture = Fixture::new(&[("orders", if is_new_epoch { 1 } else { 6 })]);
+        fixture.hear(&join("one", &["orders"])).unwrap();
+        let retry = if is_new_epoch {
+            fixture.topics.set("orders", 6);
+            beat("one", 1)
+        } else {
+            fixture.hear(&join("two", &["orders"])).unwrap();
+            let kept = fixture.hear(&beat("one", 1)).unwrap().assignment.unwrap();
+            fixture.hear(&owning("one", 1, &kept)).unwrap();
+            beat("two", 2)
+        };
+        let lost = fixture.hear(&retry).unwrap();
+        fixture.hear(&join("three", &["orders"])).unwrap();
+        assert_eq!(fixture.hear(&retry).unwrap(), lost);
+
+        let given = lost.assignment.unwrap();
+        let kept = fixture.hear(&owning(retry.member_id, 2, &given)).unwrap().assignment.unwrap();
+        assert!(kept.len() < given.len());
+    }
 }
 
 #[test]
@@ -87,9 +131,9 @@ fn a_member_that_lost_a_response_may_send_the_epoch_before() {
     let mine = fixture.topics.partitions("orders", 0..2);
     let again = fixture.hear(&owning("one", 1, &mine)).unwrap();
     assert_eq!((again.epoch.0, again.assignment), (2, Some(all)));
-    // With the epoch before, a member must report its partitions, and they must be its own.
+    assert_eq!(fixture.hear(&beat("one", 1)).unwrap(), outcome, "librdkafka retries without its partitions");
+    // Any partitions that the member does report must be its own.
     let fenced = GroupError::FencedMemberEpoch { expected: Generation(2), got: Generation(1) };
-    assert_eq!(fixture.hear(&beat("one", 1)), Err(fenced.clone()));
     let foreign = fixture.topics.partitions("orders", 3..5);
     assert_eq!(fixture.hear(&owning("one", 1, &foreign)), Err(fenced));
     let ahead = GroupError::FencedMemberEpoch { expected: Generation(2), got: Generation(3) };
@@ -173,7 +217,8 @@ fn a_static_member_that_comes_back_keeps_its_partitions_without_a_new_epoch() {
     fixture.hear(&join("two", &["orders"])).unwrap();
     let kept = fixture.hear(&beat("one", 1)).unwrap().assignment.unwrap();
     assert_eq!(epoch(fixture.hear(&owning("one", 1, &kept))), 2);
-    fixture.hear(&beat("two", 2)).unwrap();
+    let given = fixture.hear(&beat("two", 2)).unwrap().assignment.unwrap();
+    fixture.hear(&owning("two", 2, &given)).unwrap();
 
     let in_use = GroupError::UnreleasedInstance { member_id: "one".into() };
     assert_eq!(fixture.hear(&fixed("other", 0)), Err(in_use));
@@ -183,7 +228,7 @@ fn a_static_member_that_comes_back_keeps_its_partitions_without_a_new_epoch() {
     let back = fixture.hear(&fixed("again", 0)).unwrap();
     assert_eq!((back.epoch.0, back.assignment), (2, Some(kept)));
     assert_eq!(fixture.hear(&fixed("one", 2)), Err(GroupError::FencedInstance));
-    assert_eq!(fixture.hear(&beat("two", 2)).unwrap().assignment, None);
+    assert_eq!(fixture.hear(&beat("two", 2)).unwrap().assignment, Some(given), "a new coordinator repeats it");
     assert_eq!(fixture.group.epoch().0, 2);
 }
 

@@ -114,7 +114,7 @@ fn a_live_group_is_upgraded_and_its_members_read_on() {
     assert_eq!((joined.generation.0, joined.leader.as_str(), &*joined.protocol), (1, "", "range"));
     let kept = sync(&mut fixture, &old, joined.generation).unwrap();
     assert_eq!(kept.len(), 3);
-    assert_eq!(hear(&mut fixture, &beat("new", 2)).unwrap().assignment, None, "not given back yet");
+    assert!(numbers(&hear(&mut fixture, &beat("new", 2)).unwrap()).is_empty(), "not given back yet");
     assert_eq!(fixture.heartbeat(caller(&old, 1)), Err(GroupError::RebalanceInProgress));
     let joined = rejoin(&mut fixture, &old, &kept);
     assert_eq!(joined.generation.0, 2);

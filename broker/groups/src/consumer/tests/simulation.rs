@@ -39,6 +39,8 @@ struct Client {
     names: Vec<&'static str>,
     pattern: Option<&'static str>,
     is_full: bool,
+    /// Whether a timeout makes the next heartbeat a full one. It does in Java, but not in librdkafka.
+    reports_timeouts: bool,
     next_at: u64,
     /// Number of the request in flight, and the time at which it was sent.
     asking: Option<(u64, u64)>,
@@ -133,6 +135,9 @@ impl World {
             ..beat(&sent.member_id, sent.epoch)
         };
         let outcome = self.fixture.hear(&request);
+        if outcome.as_ref().is_ok_and(|outcome| outcome.epoch.0 > 0 && outcome.assignment.is_none()) {
+            self.check_knows_assignment(&sent);
+        }
         self.keep(before, Some(Message::Response(sent, outcome)));
     }
 
@@ -228,7 +233,7 @@ impl World {
         }
         if client.asking.is_some_and(|(_, sent_at)| now >= sent_at + REQUEST_TIMEOUT_MS) {
             client.asking = None;
-            client.is_full = true;
+            client.is_full |= client.reports_timeouts;
             client.next_at = now;
         }
         if client.asking.is_none() && now >= client.next_at {
@@ -303,6 +308,14 @@ impl World {
         }
     }
 
+    /// Checks that the sender of a heartbeat already has its assignment, unless it has given up on that heartbeat.
+    fn check_knows_assignment(&self, sent: &SentHeartbeat) {
+        let client = &self.clients[sent.client];
+        if client.epoch == sent.epoch && client.asking.is_some_and(|(request, _)| request == sent.request) {
+            assert_eq!(client.goal, self.fixture.assigned(&sent.member_id), "the response omits a change: {client:?}");
+        }
+    }
+
     /// Checks that every live client has its assignment, and that together they have all subscribed partitions.
     fn check_settled(&self) {
         let alive: Vec<_> = self.clients.iter().filter(|client| client.is_alive).collect();
@@ -372,6 +385,7 @@ impl Client {
             names,
             pattern,
             is_full: true,
+            reports_timeouts: rng.random_bool(0.5),
             next_at: 0,
             asking: None,
             heard_at: 0,
