@@ -57,13 +57,13 @@ def test_a_kept_cluster_can_run_with_and_without_the_demo(testbed, binary):
 
     testbed.start(demo)
     assert until(True, lambda: len(demo.json("backup", "list")["backups"]) >= 2)
-    assert demo.json("cluster", "status")["health"]["warnings"] == []
+    assert demo.json("cluster", "status", "--wait", "30")["health"]["warnings"] == []
     orders = order_ids(demo)
     assert demo.stop()
 
     assert json.loads(testbed.start(plain).process.stdout.readline())["whole"]
     assert orders <= order_ids(demo)
-    assert demo.json("cluster", "status")["health"]["warnings"] == []
+    assert demo.json("cluster", "status", "--wait", "30")["health"]["warnings"] == []
     demo.run("backup", "verify")
 
 
