@@ -12,7 +12,12 @@ from programs.tier.history import Outcome
 from programs.tier.step import Load
 
 # The loads that share the machine, each with the number of its steps at a time. A phase begins when the last has ended.
-PHASES = ({Load.COMPUTES: 1, Load.WAITS: 3}, {Load.STALLS: 2}, {Load.TIMED: 1})
+# On two cores, a second nemesis would itself cause the stalls that the first one looks for.
+PHASES = (
+    {Load.COMPUTES: 1, Load.WAITS: 3},
+    {Load.STALLS: 2 if os.process_cpu_count() >= 4 else 1},
+    {Load.TIMED: 1},
+)
 POLL_S = 0.02
 
 
