@@ -11,11 +11,13 @@ import pytest
 
 from harness.options import only_if
 from harness.transactions.client import OF_GROUP, Client
-from tests.clients.libraries import is_single_ouzel
 
 from .clients import with_clients
 
-pytestmark = [only_if(is_single_ouzel), with_clients(["confluent-kafka+consumer"])]
+pytestmark = [
+    only_if(lambda options: options.broker == "ouzel" and options.nodes == 1 and not options.bootstrap),
+    with_clients(["confluent-kafka+consumer"]),
+]
 
 # Longer than two heartbeat intervals plus the second between librdkafka's checks for timeouts.
 STALL_S = 2.5
