@@ -236,67 +236,70 @@ fn an_idle_shard_uses_no_cpu() {
     });
 }
 
-/// The tasks must begin to wait within two milliseconds.
-mod timed {
-    use super::*;
+#[test]
+fn timers_fire_in_order_of_their_deadlines() {
+    // A task that starts after its deadline never waits, and overtakes the others. So on a busy machine, we move the
+    // deadlines further away until all tasks start in time.
+    let fired = (0..14).find_map(|round| on_shard(|shard| order_of_timers(shard, Duration::from_millis(1 << round))));
+    assert_eq!(fired.expect("the tasks start within 8 s"), [(1, 3), (3, 1), (3, 4), (5, 2), (7, 0)]);
+}
 
-    #[test]
-    #[ignore = "timed: needs a quiet machine"]
-    fn timers_fire_in_order_of_their_deadlines() {
-        let fired = on_shard(|shard| async move {
-            let fired = Rc::new(RefCell::new(Vec::new()));
-            let start = shard.now();
-            let tasks: Vec<_> = [7, 3, 5, 1, 3]
-                .into_iter()
-                .enumerate()
-                .map(|(number, ms)| {
-                    let inner = shard.clone();
-                    let fired = Rc::clone(&fired);
-                    shard.spawn(async move {
-                        inner.sleep_until(start + Duration::from_millis(ms)).await;
-                        assert!(inner.now() >= start + Duration::from_millis(ms));
-                        fired.borrow_mut().push((ms, number));
-                    })
-                })
-                .collect();
-            for task in &tasks {
-                task.join().await;
-            }
-            fired.take()
-        });
-        assert_eq!(fired, [(1, 3), (3, 1), (3, 4), (5, 2), (7, 0)]);
-    }
+/// Starts five tasks whose deadlines are a few milliseconds after `lead`, and returns the deadline and number of each in
+/// the order in which they woke. Returns `None` if one of them may not have had to wait.
+async fn order_of_timers(shard: Shard, lead: Duration) -> Option<Vec<(u64, usize)>> {
+    let fired = Rc::new(RefCell::new(Vec::new()));
+    let start = shard.now() + lead;
+    let tasks: Vec<_> = [7, 3, 5, 1, 3]
+        .into_iter()
+        .enumerate()
+        .map(|(number, ms)| {
+            let inner = shard.clone();
+            let fired = Rc::clone(&fired);
+            shard.spawn(async move {
+                inner.sleep_until(start + Duration::from_millis(ms)).await;
+                assert!(inner.now() >= start + Duration::from_millis(ms));
+                fired.borrow_mut().push((ms, number));
+            })
+        })
+        .collect();
+    shard.yield_now().await;
+    let are_all_waiting = fired.borrow().is_empty();
 
-    #[test]
-    #[ignore = "timed: needs a quiet machine"]
-    fn a_task_that_yields_for_ever_starves_neither_timers_nor_io() {
-        on_shard(|shard| async move {
-            let turns = Rc::new(Cell::new(0_u64));
-            for _ in 0..3 {
-                let inner = shard.clone();
-                let turns = Rc::clone(&turns);
-                drop(shard.spawn(async move {
-                    loop {
-                        turns.set(turns.get() + 1);
-                        inner.yield_now().await;
-                    }
-                }));
-            }
-            shard.sleep(Duration::from_millis(2)).await;
-            assert!(turns.get() > 0);
-            let listener = shard.adopt_listener(std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
-            let address = listener.local_addr();
-            let server = shard.spawn(async move {
-                let (socket, _) = listener.accept().await.expect("a connection");
-                let bytes = socket.recv().await.expect("no error").expect("bytes");
-                socket.send(bytes.to_vec().into()).await.expect("sent");
-            });
-            let client = shard.connect(address).await.expect("connected");
-            client.send("hello".into()).await.expect("sent");
-            assert_eq!(&*client.recv().await.expect("no error").expect("bytes"), b"hello");
-            server.join().await;
-        });
+    for task in &tasks {
+        task.join().await;
     }
+    are_all_waiting.then(|| fired.take())
+}
+
+#[test]
+fn a_task_that_yields_for_ever_starves_neither_timers_nor_io() {
+    on_shard(|shard| async move {
+        let turns = Rc::new(Cell::new(0_u64));
+        for _ in 0..3 {
+            let inner = shard.clone();
+            let turns = Rc::clone(&turns);
+            drop(shard.spawn(async move {
+                loop {
+                    turns.set(turns.get() + 1);
+                    inner.yield_now().await;
+                }
+            }));
+        }
+        shard.yield_now().await;
+        assert!(turns.get() > 0);
+        shard.sleep(Duration::from_millis(2)).await;
+        let listener = shard.adopt_listener(std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
+        let address = listener.local_addr();
+        let server = shard.spawn(async move {
+            let (socket, _) = listener.accept().await.expect("a connection");
+            let bytes = socket.recv().await.expect("no error").expect("bytes");
+            socket.send(bytes.to_vec().into()).await.expect("sent");
+        });
+        let client = shard.connect(address).await.expect("connected");
+        client.send("hello".into()).await.expect("sent");
+        assert_eq!(&*client.recv().await.expect("no error").expect("bytes"), b"hello");
+        server.join().await;
+    });
 }
 
 #[test]
