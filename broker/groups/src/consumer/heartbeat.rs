@@ -278,9 +278,15 @@ impl ConsumerGroup {
         let is_late = request.member_epoch > 0
             && member.current.state != MemberState::Unrevoked
             && member.current.assigned.iter().any(|partition| may_lack(partition) && must_give_up(partition));
-        member.is_reminded = is_late && !member.is_reminded;
-        if !member.is_reminded {
-            self.step(ctx.now.monotonic, member_id, owned.as_ref(), effects);
+
+        // A late report may be repeated, and would free the partition each time. Without a report, the step only asks
+        // for the partition back, so one reminder is enough.
+        let now = ctx.now.monotonic;
+        let reminds = is_late && member.reminders_end.is_none_or(|end| owned.is_some() && now < end);
+        member.reminders_end =
+            reminds.then(|| member.reminders_end.unwrap_or(now.after(ctx.config.session_timeout_ms)));
+        if !reminds {
+            self.step(now, member_id, owned.as_ref(), effects);
         }
     }
 

@@ -26,8 +26,9 @@ pub(super) struct Member {
     /// Time at which a classic member must have rejoined or fetched its assignment; [`MonotonicMs::NEVER`] if it need
     /// not.
     pub(super) classic_ends: MonotonicMs,
-    /// Whether the last heartbeat only got the assignment again, instead of a revocation (rule Q4).
-    pub(super) is_reminded: bool,
+    /// If the last heartbeat only got the assignment again instead of a revocation, the time at which we stop waiting
+    /// for the member to take its partitions (rule Q4).
+    pub(super) reminders_end: Option<MonotonicMs>,
     /// Whether the member may have missed a change of its assignment within its epoch. This is not stored, so a new
     /// coordinator assumes that it has.
     pub(super) is_unacknowledged: bool,
@@ -42,7 +43,7 @@ impl Member {
             session_ends: never,
             revocation_ends: never,
             classic_ends: never,
-            is_reminded: false,
+            reminders_end: None,
             is_unacknowledged: true,
         }
     }

@@ -43,14 +43,27 @@ fn a_partition_that_a_member_is_still_taking_goes_to_no_other_member() {
     assert_eq!(told(&mut fixture, &beat("two", 2)), [1 - kept[0]]);
 }
 
+/// librdkafka retries a heartbeat that has timed out with the same contents, even if it has taken partitions since.
+#[test]
+fn a_repeated_late_report_only_frees_a_partition_after_a_session_timeout() {
+    let mut fixture = fixture();
+    let half_a_session_ms = u64::from(hasty().consumer.session_timeout_ms) / 2;
+    for _ in 0..2 {
+        assert_eq!(told(&mut fixture, &full()), [0, 1]);
+        assert!(told(&mut fixture, &beat("two", 2)).is_empty(), "both members own a partition");
+        fixture.pass(half_a_session_ms);
+    }
+
+    assert_eq!(told(&mut fixture, &full()).len(), 1);
+    assert_eq!(told(&mut fixture, &beat("two", 2)).len(), 1);
+}
+
 #[test]
 fn a_member_that_never_takes_a_partition_holds_up_no_other_member() {
     let acknowledgement = ConsumerGroupHeartbeatRequest { topic_partitions: Some(Array::EMPTY), ..beat("one", 1) };
-    for heartbeats in [vec![full(), full()], vec![acknowledgement], vec![first("one")]] {
+    for heartbeat in [acknowledgement, first("one")] {
         let mut fixture = fixture();
-        for heartbeat in &heartbeats {
-            told(&mut fixture, heartbeat);
-        }
-        assert_eq!(told(&mut fixture, &beat("two", 2)).len(), 1, "{heartbeats:?}");
+        told(&mut fixture, &heartbeat);
+        assert_eq!(told(&mut fixture, &beat("two", 2)).len(), 1, "{heartbeat:?}");
     }
 }

@@ -31,6 +31,8 @@ struct Client {
     owned: PartitionSet,
     /// Partitions in the last assignment that the client received.
     goal: PartitionSet,
+    /// Time at which the client starts to read the new partitions in `goal`, for which it needs metadata first.
+    takes_at: Option<u64>,
     /// Time at which the client has revoked the partitions that are not in `goal`.
     revokes_at: Option<u64>,
     /// Time by which the coordinator must have heard of that. Afterwards it may give all partitions of this client to
@@ -172,6 +174,7 @@ impl World {
         let now = self.fixture.now;
         let slow = if self.rng.random_ratio(1, 12) { 80_000 } else { 6_000 };
         let delay = self.rng.random_range(0..slow);
+        let metadata_delay = self.rng.random_range(0..4 * REQUEST_TIMEOUT_MS);
         let client = &mut self.clients[sent.client];
         let Some((request, sent_at)) = client.asking else { return };
         if request != sent.request || client.starts != sent.starts || !client.is_alive {
@@ -193,7 +196,9 @@ impl World {
                     client.is_full |= client.owned != client.goal;
                 }
                 if client.owned.minus(&client.goal).is_empty() {
-                    client.owned = client.goal.clone();
+                    if client.owned != client.goal {
+                        client.takes_at.get_or_insert(now + metadata_delay);
+                    }
                     client.revokes_at = None;
                     if said_all {
                         client.revoked_until = None;
@@ -221,6 +226,10 @@ impl World {
         let is_lost = now >= client.heard_at + SESSION_MS - 1_000;
         if client.revoked_until.is_some_and(|until| now >= until) {
             client.abandon();
+        }
+        if client.takes_at.take_if(|at| now >= *at).is_some() {
+            client.owned = client.owned.or(&client.goal);
+            client.is_full = true;
         }
         if client.revokes_at.is_some_and(|at| now >= at) {
             client.owned = client.goal.clone();
@@ -380,6 +389,7 @@ impl Client {
             epoch: 0,
             owned: PartitionSet::default(),
             goal: PartitionSet::default(),
+            takes_at: None,
             revokes_at: None,
             revoked_until: None,
             names,
@@ -411,6 +421,7 @@ impl Client {
         self.epoch = 0;
         self.owned = PartitionSet::default();
         self.goal = PartitionSet::default();
+        self.takes_at = None;
         self.revokes_at = None;
         self.revoked_until = None;
         self.is_full = true;
