@@ -33,7 +33,7 @@ REGISTRY_CLIENTS = " ".join(
 )
 SLOW_TESTS = "--profile spare-cpu --run-ignored only"
 # These tests run brokers in real time, so their requests could time out under `nice`.
-WITH_BROKERS = "binary(cli) | binary(cluster)"
+WITH_BROKERS = "binary(cli) | binary(cluster) | binary(many_connections)"
 # This test switches on a mutation, which only the dev build has.
 TIER_MUTATION = "a_log_start_that_no_tier_covers"
 
@@ -124,11 +124,11 @@ COMPUTING = [
     cargo_test("without-glommio", 60, "--package ouzel-runtime --lib"),
 ]
 WAITING = [
-    nextest("crates-slow-brokers", 240, f"{SLOW_TESTS} -E '{WITH_BROKERS}'", Load.WAITS),
+    nextest("crates-slow-brokers", 320, f"{SLOW_TESTS} -E '{WITH_BROKERS}'", Load.WAITS),
     on_release("groups", 400, "ci/pytest ci/tests/groups -n 4 -k 'not broker_kills'"),
     on_release("groups-kill", 60, "ci/pytest ci/tests/groups -k broker_kills --rounds 3"),
     on_release("clients", 300, "ci/pytest ci/tests/clients -k 'not shards and not kill'"),
-    on_release("clients-shards", 60, "ci/pytest ci/tests/clients/test_shards.py -m slow"),
+    on_release("clients-shards", 120, "ci/pytest ci/tests/clients/test_shards.py"),
     on_release("clients-kill", 30, "ci/pytest ci/tests/clients -k kill"),
     # On one node, these tools have nothing to move.
     on_release(
@@ -146,10 +146,10 @@ WAITING = [
         "restore", 90, "ci/pytest ci/tests/backups/test_restore.py ci/tests/backups/test_disaster.py -m 'slow or full'"
     ),
     on_release(
-        "restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"
+        "restore-parts", 130, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"
     ),
-    on_release("restore-topic", 90, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
-    on_release("restore-applications", 60, "ci/pytest ci/tests/backups/test_running_applications.py -m slow"),
+    on_release("restore-topic", 130, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
+    on_release("restore-applications", 100, "ci/pytest ci/tests/backups/test_running_applications.py"),
     on_release("mirror-details", 120, "ci/pytest ci/tests/mirror -m slow -k 'not test_seams' -n 4"),
     on_release("mirror-seams", 120, "ci/pytest ci/tests/mirror -k test_seams -n 4"),
     on_release("mirror-kafka", 240, "ci/pytest ci/tests/mirror/test_kafka.py"),

@@ -12,7 +12,8 @@ from harness.program import Program, execute
 from harness.results import until
 
 
-@pytest.mark.parametrize("flags", [[], pytest.param(["--secure"], marks=pytest.mark.slow)], ids=["open", "secure"])
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [[], ["--secure"]], ids=["open", "secure"])
 def test_the_shop_survives_the_printed_commands(testbed, binary, flags):
     demo = start_demo(testbed, binary, "--restart-seconds", "3", "--set", "backup.interval.ms=2s", *flags)
     hints = demo.output()

@@ -22,6 +22,7 @@ fn connections_at_once() -> usize {
 }
 
 #[test]
+#[ignore = "slow: opens ten thousand connections"]
 fn ten_thousand_connections_that_stop_within_a_frame_delay_no_other_client() {
     // The broker raises the limit of open files as far as possible, so it starts first.
     let mut fixture = Fixture::start(patient());

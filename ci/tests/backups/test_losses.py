@@ -22,7 +22,9 @@ def corrupt(path):
     path.write_bytes(content)
 
 
-with_each_harm = pytest.mark.parametrize("harm", [pathlib.Path.unlink, corrupt], ids=["missing", "corrupt"])
+with_each_harm = pytest.mark.parametrize(
+    "harm", [pathlib.Path.unlink, pytest.param(corrupt, marks=pytest.mark.slow)], ids=["missing", "corrupt"]
+)
 
 
 def named(report, paths):
@@ -113,6 +115,7 @@ def test_a_lost_chunk_costs_only_its_own_records(backups, production, harm, inde
         assert numbers_at(site, intact) == list(intact)
 
 
+@pytest.mark.slow
 def test_the_status_does_not_advise_deleting_the_intact_records_before_a_lost_chunk(backups, production):
     upload_all(production)
     production.back_up()
@@ -140,6 +143,7 @@ def test_a_restore_does_not_need_the_owner_object(backups, production, harm):
     assert Site(backups, backups.testbed.start(node)).numbers() == list(range(103))
 
 
+@pytest.mark.slow
 def test_a_repeated_restore_does_not_download_the_finished_packs_again(backups, production):
     packs = add_prices(production)
     production.broker.kill()
@@ -176,6 +180,7 @@ def test_a_restore_that_is_killed_again_and_again_still_finishes_with_every_reco
     assert (site.numbers("large"), site.numbers()) == (list(range(20_000)), list(range(103)))
 
 
+@pytest.mark.slow
 def test_an_excluded_topic_is_restored_empty_and_its_offsets_continue(backups, production):
     production.client.create("cache", **{"ouzel.backup.enable": "false"})
     assert production.client.produce("cache", [{"value": b"volatile" * 100}] * 20) == []

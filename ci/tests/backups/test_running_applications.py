@@ -5,9 +5,8 @@ import pytest
 from programs.nemesis.topic_restore.incident import Incident
 
 
-@pytest.mark.parametrize(
-    "is_recreated", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["deleted", "recreated"]
-)
+@pytest.mark.full
+@pytest.mark.parametrize("is_recreated", [False, True], ids=["deleted", "recreated"])
 def test_running_applications_neither_repeat_nor_skip_records_of_a_restored_topic(testbed, backups, is_recreated):
     settings = backups.settings | {"auto.create.topics.enable": str(is_recreated).lower()}
     broker = testbed.ouzel(shards=2, settings=settings)

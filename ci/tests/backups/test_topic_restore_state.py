@@ -62,6 +62,7 @@ def test_a_restored_topic_continues_exactly_where_the_deleted_one_ended(producti
     assert epoch_end(client, TOPIC, old_epoch) == 110
 
 
+@pytest.mark.slow
 def test_the_end_of_a_deleted_topic_is_still_known_after_a_restart_and_a_second_restore(production, client):
     *_, number = production.back_up()
     for end in 104, 105:
@@ -129,6 +130,7 @@ def test_a_queue_comes_back_with_its_unfinished_jobs_and_its_settings(production
     queue.expect_finished()
 
 
+@pytest.mark.slow
 def test_a_copy_leaves_groups_alone_unless_asked(production, client):
     client.commit("billing", TOPIC, 40)
     production.back_up()
@@ -163,6 +165,7 @@ def test_replace_keeps_the_records_of_a_recreated_topic_and_continues_above_them
 
 
 @pytest.mark.parametrize("protocol", [1, 2])
+@pytest.mark.slow
 def test_a_transaction_that_is_open_in_a_replaced_topic_still_ends(production, client, protocol):
     *_, number = production.back_up()
     producer = Producer(client, protocol).init()
@@ -174,6 +177,7 @@ def test_a_transaction_that_is_open_in_a_replaced_topic_still_ends(production, c
     production.back_up()
 
 
+@pytest.mark.slow
 def test_partitions_that_were_added_after_the_backup_come_back_without_reusing_offsets(production, client):
     client.commit("billing", TOPIC, 40)
     production.back_up()
@@ -187,6 +191,7 @@ def test_partitions_that_were_added_after_the_backup_come_back_without_reusing_o
     assert client.produce(TOPIC, wire.batch(b"c"), partition=1) == (errors.NONE, 2)
 
 
+@pytest.mark.slow
 def test_the_restore_of_a_deleted_queue_points_to_its_dead_letters(production, client):
     production.broker.run("queue", "create", "mail")
     production.back_up()
@@ -194,6 +199,7 @@ def test_the_restore_of_a_deleted_queue_points_to_its_dead_letters(production, c
     assert "`ouzel backup restore --topic dlq.mail`" in production.restore_topic("mail")
 
 
+@pytest.mark.slow
 def test_a_fresh_backup_of_old_records_warns_that_retention_will_delete_them_again(production):
     production.broker.run("topic", "create", "old", "--config", "cleanup.policy=compact")
     production.broker.run("produce", "old", "--format", "json", lines='{"key": "k", "value": "v", "timestamp": 1000}\n')
@@ -203,6 +209,7 @@ def test_a_fresh_backup_of_old_records_warns_that_retention_will_delete_them_aga
     assert "retention will soon delete" in production.restore_topic("old", *flags)
 
 
+@pytest.mark.slow
 def test_a_restore_ignores_a_size_limit_that_was_lowered_later(production, client):
     production.client.configure(TOPIC, "max.message.bytes", "100")
     production.back_up()

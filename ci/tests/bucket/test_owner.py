@@ -67,6 +67,7 @@ def test_a_copied_node_only_reads_until_it_takes_over_from_its_original(testbed,
     expect_status(testbed.start(original), ANOTHER_COPY)
 
 
+@pytest.mark.slow
 def test_a_node_with_another_bucket_and_a_cluster_on_copies_write_nothing(testbed):
     cluster = testbed.cluster(settings=settings_of(testbed))
     topic = tiered_topic(cluster, replicas=3)

@@ -8,11 +8,11 @@ from harness.options import only_if
 from . import matrix, native, sizes
 from .libraries import CODECS, ClientPool, is_single_ouzel
 
-pytestmark = only_if(lambda options: is_single_ouzel(options) and not options.shards)
+pytestmark = [pytest.mark.full, only_if(lambda options: is_single_ouzel(options) and not options.shards)]
 
 SHARDS = [
-    pytest.param(count, id=f"{count}-shards", marks=[pytest.mark.xdist_group(f"clients-{count}-shards"), *marks])
-    for count, marks in ((16, []), (64, [pytest.mark.slow]))
+    pytest.param(count, id=f"{count}-shards", marks=pytest.mark.xdist_group(f"clients-{count}-shards"))
+    for count in (16, 64)
 ]
 # kafkajs puts the batches of all partitions into one request, and confluent-kafka sends one request for each.
 LIBRARIES = ["confluent-kafka", "kafkajs"]

@@ -23,7 +23,10 @@ ARCHIVE_BYTES_MAX = 200_000
 TIMESTAMP = 1
 MIRROR_GROUP_API, COPIED = 30, b"\0"
 
-each_fixture = pytest.mark.parametrize("fixture", Fixture.all(), ids=lambda fixture: fixture.name)
+each_fixture = pytest.mark.parametrize(
+    "fixture",
+    [pytest.param(one, id=one.name, marks=[pytest.mark.slow] if one.node_count > 1 else []) for one in Fixture.all()],
+)
 
 
 @each_fixture

@@ -34,6 +34,7 @@ def cluster(testbed, deployment):
     return testbed.start(cluster)
 
 
+@pytest.mark.slow
 def test_a_cluster_under_load_becomes_secure_and_loses_no_record(cluster, deployment):
     first = cluster.nodes[0]
     first.run("topic", "create", TOPIC, "--partitions", 3, login={})

@@ -13,6 +13,7 @@ def cluster(testbed):
     return testbed.cluster(shards=2, settings={**quick_settings(testbed), "balance.enable": "false"})
 
 
+@pytest.mark.slow
 def test_a_move_and_a_new_disk_copy_only_the_tail_and_each_leader_continues_the_tier(cluster):
     topic = TieredTopic(cluster, batch_record_count=50)
     topic.produce(10)

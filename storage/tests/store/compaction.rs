@@ -304,6 +304,7 @@ fn play(seeds: u64, end: impl Fn(&SimDisk, &mut SmallRng)) {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn a_compacted_log_has_the_latest_value_of_every_key() {
     play(15, |_, _| {});
 }

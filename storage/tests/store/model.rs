@@ -367,6 +367,7 @@ async fn scenario(shard: Shard, data_dir: PathBuf, seed: u64, starts: usize, ste
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn the_store_behaves_like_a_vec_on_the_simulated_disk() {
     let seeds: u64 = std::env::var("OUZEL_MODEL_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(12);
     let first: u64 = std::env::var("OUZEL_MODEL_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);

@@ -152,6 +152,7 @@ fn assert_every_command_prints_objects(target: &Target<'_>) {
 }
 
 #[test]
+#[ignore = "slow: runs every command"]
 fn every_command_takes_json_and_prints_objects() {
     let directory = directory();
     let data_dir = directory.path().to_str().expect("text");

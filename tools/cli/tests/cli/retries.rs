@@ -132,6 +132,7 @@ async fn check(native: &str, count: u32) {
 }
 
 #[test]
+#[ignore = "slow: produces through several kills"]
 fn lost_responses_and_kills_neither_repeat_nor_lose_nor_reorder_a_record() {
     let directory = directory();
     let mut broker = Some(Broker::start(directory.path(), &["--shards", "2"]));

@@ -19,6 +19,7 @@ const COMPACTED: &[&str] =
     &["cleanup.policy=compact", "segment.ms=100", "max.compaction.lag.ms=500", "min.cleanable.dirty.ratio=0"];
 
 #[test]
+#[ignore = "slow: decompresses huge batches"]
 fn shards_take_turns_with_outsized_batches() {
     let batch = zstd_batch(36, 27);
     for settings in [&[], RECOMPRESSED, COMPACTED] {

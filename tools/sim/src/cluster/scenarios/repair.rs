@@ -143,6 +143,7 @@ fn a_new_disk_names_the_records_that_no_source_has_and_catches_up_once_their_los
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn segments_rot_while_topics_are_compacted_and_trimmed_and_nodes_lose_power() {
     let faults = [Fault::Stop, Fault::Rot, Fault::Rot, Fault::PowerCutOfAll, Fault::Rot];
     survive([1, 2, 1], &[Kind::Compacted, Kind::Plain, Kind::Trimmed], &faults);
