@@ -33,7 +33,7 @@ REGISTRY_CLIENTS = " ".join(
 )
 SLOW_TESTS = "--profile spare-cpu --run-ignored only"
 # These tests run brokers in real time, so their requests could time out under `nice`.
-WITH_BROKERS = "binary(cli) | binary(cluster) | binary(many_connections)"
+WITH_BROKERS = "binary(cli) | binary(cluster) | binary(hostile) | binary(many_connections)"
 # This test switches on a mutation, which only the dev build has.
 TIER_MUTATION = "a_log_start_that_no_tier_covers"
 
